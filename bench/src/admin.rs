@@ -22,7 +22,7 @@ pub const PARTITIONS_PER_CREATE: i32 = 5_000;
 const NOT_READY_ERRORS: [i16; 5] = [3, 5, 6, 9, 19];
 
 /// Creates a topic and waits until each partition has accepted a one-record batch.
-pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
+pub fn create_topic(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
     create_empty(address, topic, partitions, configs)?;
     probe_partitions(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).context(format!("waiting for {topic}"))
 }
@@ -42,7 +42,7 @@ pub fn create_empty(address: &str, topic: &str, partitions: i32, configs: &[(&st
 }
 
 /// Deletes a topic; the broker removes its files soon after.
-pub fn delete(address: &str, topic: &str) -> Result<(), TestError> {
+pub fn delete_topic(address: &str, topic: &str) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
     let reply = connection.round_trip(&mut requests::delete_topic(topic))?;
     check_topic_response(reply, false).context(format!("deleting {topic}"))
@@ -53,7 +53,7 @@ fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestErro
     let mut reply = Reader::new(reply);
     reply.i32()?; // correlation id
     reply.i32()?; // throttle time
-    let topics = reply.count()?;
+    let topics = reply.array_length()?;
     ensure(topics == 1, || format!("expected one topic in the response, got {topics}"))?;
     reply.string()?;
     let error = reply.i16()?;
@@ -66,7 +66,7 @@ fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestErro
 /// more if a request timed out while waiting for followers and was retried.
 pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
-    let one = batch::records(1, 1);
+    let one = batch::batch_with_record_count(1, 1);
     let until = now() + READY_DEADLINE;
     let mut left = partitions.to_vec();
     while !left.is_empty() {
@@ -93,11 +93,11 @@ pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i1
 pub fn parse_produce_errors(reply: &[u8]) -> Result<Vec<(i32, i16)>, TestError> {
     let mut reply = Reader::new(reply);
     reply.i32()?;
-    let topics = reply.count()?;
+    let topics = reply.array_length()?;
     ensure(topics == 1, || format!("expected one topic in the response, got {topics}"))?;
     reply.string()?;
     let mut found = Vec::new();
-    for _ in 0..reply.count()? {
+    for _ in 0..reply.array_length()? {
         found.push((reply.i32()?, reply.i16()?));
         reply.position += 24; // base offset, append time, log start offset
     }
@@ -113,7 +113,7 @@ mod tests {
     fn error_code_in_response_is_a_failure() {
         let response = |error| {
             let mut out = Writer::default();
-            out.i32(1).i32(0).count(1).string("t").i16(error).string("why");
+            out.i32(1).i32(0).array_length(1).string("t").i16(error).string("why");
             out.0
         };
         assert!(check_topic_response(&response(0), true).is_ok());
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn every_partition_of_produce_response_is_parsed() {
         let mut out = Writer::default();
-        out.i32(1).count(1).string("t").count(2);
+        out.i32(1).array_length(1).string("t").array_length(2);
         for (partition, error) in [(0, 0), (1, 6)] {
             out.i32(partition).i16(error).i64(0).i64(-1).i64(0);
         }

@@ -42,7 +42,7 @@ pub enum IoModel {
 
 /// How the ceiling (the minimal reference broker) stores each produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disk {
+pub enum DiskMode {
     /// Counts each batch and then discards it.
     Discard,
     /// Verifies each batch's checksum and appends the batch to the page cache, without syncing.
@@ -59,16 +59,16 @@ pub struct CeilingConfig {
     /// How connections are served.
     pub io_model: IoModel,
     /// How batches are stored.
-    pub disk: Disk,
+    pub disk: DiskMode,
 }
 
 /// A threaded ceiling that appends to the page cache.
-pub const APPEND: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: Disk::Append };
+pub const THREADED_APPEND_CONFIG: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Append };
 
 const IO_MODELS: [(&str, IoModel); 3] =
     [("threads", IoModel::Threads), ("events", IoModel::Events), ("tls", IoModel::Tls)];
-const DISK_MODES: [(&str, Disk); 4] =
-    [("nothing", Disk::Discard), ("append", Disk::Append), ("sync", Disk::Sync), ("wal", Disk::Wal)];
+const DISK_MODES: [(&str, DiskMode); 4] =
+    [("nothing", DiskMode::Discard), ("append", DiskMode::Append), ("sync", DiskMode::Sync), ("wal", DiskMode::Wal)];
 
 /// A running ceiling process.
 pub struct CeilingBroker {
@@ -124,7 +124,7 @@ pub fn serve(words: &[String]) -> Result<(), TestError> {
     println!("ready {address}");
     match shell {
         IoModel::Threads => threads::serve(&listener, &broker, None),
-        IoModel::Tls => threads::serve(&listener, &broker, Some(&tls::server(Path::new(pem))?)),
+        IoModel::Tls => threads::serve(&listener, &broker, Some(&tls::load_server_config(Path::new(pem))?)),
         IoModel::Events => events::serve(&listener, &broker),
     }
 }

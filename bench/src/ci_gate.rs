@@ -11,7 +11,7 @@ mod tools;
 use crate::admin;
 use crate::connection::Connection;
 use crate::load::background_clients::pause;
-use crate::load::consume::fetched;
+use crate::load::consume::parse_fetch_response;
 use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::{Harness, ScenarioContext, workspace_root};
@@ -79,8 +79,8 @@ pub fn run(record: bool) -> Result<(), TestError> {
     let mut found = BTreeMap::new();
     let mut skipped = Vec::new();
     for tool in Profiler::ALL {
-        match tool.find() {
-            Ok(()) => found.extend(count(&context, tool)?),
+        match tool.check_installed() {
+            Ok(()) => found.extend(measure_all_paths(&context, tool)?),
             Err(TestError::Skipped(reason)) => skipped.push((tool.unit(), reason)),
             Err(failed) => return Err(failed),
         }
@@ -92,16 +92,16 @@ pub fn run(record: bool) -> Result<(), TestError> {
     }
     let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
     ensure(skipped.is_empty() || !(ci || record), || format!("{} counting tools are not available", skipped.len()))?;
-    if record { write(found) } else { check_against_baseline(&read()?, &found, ci) }
+    if record { write_baseline(found) } else { check_against_baseline(&read_baseline()?, &found, ci) }
 }
 
 /// Measures every code path with one tool.
-fn count(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
+fn measure_all_paths(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
     let mut found = BTreeMap::new();
     for route in MEASURED_PATHS {
-        let (busy, elapsed) = measure_once(context, tool, route, tool.requests(), Duration::ZERO)?;
+        let (busy, elapsed) = measure_once(context, tool, route, tool.requests_to_send(), Duration::ZERO)?;
         let (idle, _) = measure_once(context, tool, route, 0, elapsed)?;
-        let each = busy.per_request(&idle, tool.requests());
+        let each = busy.per_request(&idle, tool.requests_to_send());
         let name = format!("{} per request: {}", tool.unit(), route.name);
         println!("{name}: {:.2}{}", each.total, each.format_breakdown());
         found.insert(name, (each.total * 100.0).round() / 100.0);
@@ -118,25 +118,25 @@ fn measure_once(
     requests: usize,
     at_least: Duration,
 ) -> Result<(ProfileCounts, Duration), TestError> {
-    let node = tool.start(context, route.settings).context(route.name)?;
+    let node = tool.start_node(context, route.settings).context(route.name)?;
     let started = now();
-    load(node.address(), route.request_kind, requests).context(route.name)?;
+    generate_load(node.address(), route.request_kind, requests).context(route.name)?;
     pause(at_least.saturating_sub(now() - started))?;
     let elapsed = now() - started;
     Ok((node.finish()?, elapsed))
 }
 
-fn load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
-    admin::create(address, TOPIC, 1, &[])?;
+fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
+    admin::create_topic(address, TOPIC, 1, &[])?;
     let mut connection = Connection::open(address)?;
     // Write the records for the Fetch requests in the idle run too, so that the cost of writing them cancels out when
     // the two runs are subtracted.
-    let mut large = requests::produce(TOPIC, -1, 0..1, &batch::batch(64 << 10, 100));
+    let mut large = requests::produce(TOPIC, -1, 0..1, &batch::batch_of_size(64 << 10, 100));
     for _ in 0..LOG_BATCHES {
         produce_and_check(&mut connection, &mut large)?;
     }
     let mut small = match work {
-        RequestKind::Produce(acks) => requests::produce(TOPIC, acks, 0..1, &batch::batch(1 << 10, 100)),
+        RequestKind::Produce(acks) => requests::produce(TOPIC, acks, 0..1, &batch::batch_of_size(1 << 10, 100)),
         RequestKind::Fetch => Vec::new(),
     };
     let mut offset = 1;
@@ -146,7 +146,7 @@ fn load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestErr
             RequestKind::Produce(_) => produce_and_check(&mut connection, &mut small)?,
             RequestKind::Fetch => {
                 let reply = connection.round_trip(&mut requests::fetch(TOPIC, 0, offset, 64 << 10))?;
-                let found = fetched(reply, TOPIC)?;
+                let found = parse_fetch_response(reply, TOPIC)?;
                 let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
                 ensure(next > offset, || format!("nothing to fetch at {offset}"))?;
                 offset = if next >= found.high_watermark { 1 } else { next };
@@ -161,12 +161,12 @@ fn produce_and_check(connection: &mut Connection, request: &mut [u8]) -> Result<
     ensure(results == [(0, 0)], || format!("Produce returned {results:?}"))
 }
 
-fn read() -> Result<Baseline, TestError> {
+fn read_baseline() -> Result<Baseline, TestError> {
     let text = std::fs::read_to_string(workspace_root().join(BASELINE_PATH)).context(BASELINE_PATH)?;
     serde_json::from_str(&text).map_err(|error| TestError::Failed(format!("{BASELINE_PATH}: {error}")))
 }
 
-fn write(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
+fn write_baseline(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
     let baseline = Baseline { architecture: std::env::consts::ARCH.to_owned(), counts };
     let text = serde_json::to_string_pretty(&baseline).map_err(|error| TestError::Failed(error.to_string()))?;
     std::fs::write(workspace_root().join(BASELINE_PATH), text + "\n").context(BASELINE_PATH)

@@ -6,20 +6,20 @@ use crate::rounds::BenchContestant;
 use conformance::error::{TestError, fail};
 use conformance::harness::ScenarioContext;
 use conformance::network::{Network, PartitionDirection};
-use conformance::node::Plan;
+use conformance::node::LaunchConfig;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The ids of the nodes.
-pub const NODES: [i32; 3] = [1, 2, 3];
+pub const NODE_IDS: [i32; 3] = [1, 2, 3];
 
 /// A running cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
     /// The contestant's name, a constant of [`crate::context`].
     pub name: &'static str,
-    node_plans: BTreeMap<i32, Plan>,
+    node_plans: BTreeMap<i32, LaunchConfig>,
     running_nodes: RefCell<BTreeMap<i32, ChildProcess>>,
     /// The nodes' network namespaces, if each node has its own. This field is dropped after the processes that run in
     /// the namespaces.
@@ -37,14 +37,16 @@ impl Cluster {
     pub fn start(
         context: &ScenarioContext<'_>,
         name: &'static str,
-        mut node_plans: Vec<Plan>,
+        mut node_plans: Vec<LaunchConfig>,
         network: Option<Network>,
     ) -> Result<Cluster, TestError> {
         if let Some(network) = &network {
-            let moved = |(at, plan): (usize, Plan)| plan.on_machine(&network.host(at), &network.command_prefix(at));
+            let moved =
+                |(at, plan): (usize, LaunchConfig)| plan.on_machine(&network.host(at), &network.command_prefix(at));
             node_plans = (1..).zip(node_plans).map(moved).collect();
         }
-        let node_plans: BTreeMap<i32, Plan> = NODES.into_iter().zip(Plan::static_cluster(node_plans)).collect();
+        let node_plans: BTreeMap<i32, LaunchConfig> =
+            NODE_IDS.into_iter().zip(LaunchConfig::static_cluster(node_plans)).collect();
         node_plans.values().try_for_each(|plan| plan.format(context, &[]))?;
         // No node becomes ready until a second one is running.
         let running = node_plans.iter().map(|(id, plan)| Ok((*id, plan.launch(context)?)));
@@ -60,7 +62,7 @@ impl Cluster {
 
     /// Returns the addresses of all nodes, in `bootstrap.servers` format.
     pub fn bootstrap(&self) -> String {
-        NODES.map(|id| self.address(id)).join(",")
+        NODE_IDS.map(|id| self.address(id)).join(",")
     }
 
     /// Returns the log directories of all nodes.

@@ -1,7 +1,7 @@
 //! A client connection: sends encoded requests and reads complete responses into one reusable buffer.
 
 use crate::tls;
-use crate::wire::{CORRELATION_ID_POSITION, int32};
+use crate::wire::{CORRELATION_ID_POSITION, read_i32_at};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use rustix::net::{AddressFamily, SocketType};
@@ -13,7 +13,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// A congestion control algorithm without pacing that every Linux kernel has.
 pub const UNPACED_CONGESTION_CONTROL: &str = "reno";
 /// The initial read buffer size, sufficient for small responses.
-const BUFFER: usize = 64 << 10;
+const INITIAL_BUFFER_BYTES: usize = 64 << 10;
 
 /// One connection. Requests get correlation IDs in the order they are sent, and responses must arrive in that order.
 pub struct Connection {
@@ -28,7 +28,7 @@ pub struct Connection {
 /// The underlying byte stream.
 enum Stream {
     Plaintext(TcpStream),
-    Tls(tls::Client),
+    Tls(tls::TlsClientStream),
 }
 
 impl Read for Stream {
@@ -66,7 +66,7 @@ impl Connection {
         let stream = if has_tls { Stream::Tls(tls::handshake(stream)?) } else { Stream::Plaintext(stream) };
         Ok(Connection {
             stream,
-            buffer: vec![0; BUFFER],
+            buffer: vec![0; INITIAL_BUFFER_BYTES],
             buffer_start: 0,
             buffer_end: 0,
             next_request_id: 0,
@@ -98,7 +98,7 @@ impl Connection {
         let size = loop {
             let buffered = self.buffer_end - self.buffer_start;
             if buffered >= 4 {
-                let size = int32(&self.buffer, self.buffer_start).unwrap_or(-1);
+                let size = read_i32_at(&self.buffer, self.buffer_start).unwrap_or(-1);
                 let size = usize::try_from(size).unwrap_or(usize::MAX);
                 ensure((4..=MAX_RESPONSE_BYTES).contains(&size), || format!("invalid response size: {size} bytes"))?;
                 if buffered >= 4 + size {
@@ -116,8 +116,8 @@ impl Connection {
         self.buffer_start = start + size;
         let reply = &self.buffer[start..start + size];
         let due = self.next_response_id;
-        ensure(int32(reply, 0) == Some(due), || {
-            format!("response out of order: correlation ID {:?}, expected {due}", int32(reply, 0))
+        ensure(read_i32_at(reply, 0) == Some(due), || {
+            format!("response out of order: correlation ID {:?}, expected {due}", read_i32_at(reply, 0))
         })?;
         self.next_response_id = due.wrapping_add(1);
         Ok(reply)

@@ -5,8 +5,8 @@
 //! contestant is under load at a time; the others are idle.
 
 use crate::ceiling::{CeilingBroker, IoModel};
-use crate::cluster::{Cluster, NODES};
-use crate::load::produce::{self, Plan};
+use crate::cluster::{Cluster, NODE_IDS};
+use crate::load::produce::{self, ProduceLoadPlan};
 use crate::load::stats::StopCondition;
 use crate::options::Options;
 use crate::resource_usage;
@@ -48,7 +48,7 @@ const COMMON_CONFIGS: &[(&str, &str)] =
 /// The topic config that makes Kafka fsync before acknowledging acks=all.
 pub const FSYNC_CONFIGS: &[(&str, &str)] = &[("flush.messages", "1")];
 /// The duration of each kind of warm-up load that a JVM gets before it is measured.
-const WARM_UP: Duration = Duration::from_secs(4);
+const JVM_WARM_UP_DURATION: Duration = Duration::from_secs(4);
 
 /// Which nodes a workload compares.
 #[derive(Clone, Copy)]
@@ -72,10 +72,10 @@ pub struct BrokerUnderTest {
     /// The topic configs that make the contestant fsync, for workloads that require it. Empty if none are needed.
     pub fsync_configs: &'static [(&'static str, &'static str)],
     data: PathBuf,
-    process: Process,
+    process: BrokerProcess,
 }
 
-enum Process {
+enum BrokerProcess {
     Node(Node),
     Ceiling(CeilingBroker),
 }
@@ -90,8 +90,8 @@ impl BrokerUnderTest {
     /// Returns the broker's process ID.
     pub fn pid(&self) -> u32 {
         match &self.process {
-            Process::Node(node) => node.child.pid(),
-            Process::Ceiling(ceiling) => ceiling.pid(),
+            BrokerProcess::Node(node) => node.child.pid(),
+            BrokerProcess::Ceiling(ceiling) => ceiling.pid(),
         }
     }
 
@@ -112,27 +112,27 @@ impl BrokerUnderTest {
 
     /// Deletes a topic and waits until its files are gone. Otherwise the next broker would be measured while the files
     /// are still being removed and still occupy memory.
-    pub fn remove(&self, topic: &str) -> Result<(), TestError> {
-        admin::delete(&self.address, topic)?;
+    pub fn remove_topic(&self, topic: &str) -> Result<(), TestError> {
+        admin::delete_topic(&self.address, topic)?;
         match self.process {
-            Process::Node(_) => self.await_partition_dirs(&format!("{topic}-"), |count| count == 0),
-            Process::Ceiling(_) => Ok(()),
+            BrokerProcess::Node(_) => self.await_partition_dirs(&format!("{topic}-"), |count| count == 0),
+            BrokerProcess::Ceiling(_) => Ok(()),
         }
     }
 
     /// Stops the contestant, cleanly if it is a node.
     pub fn stop(self) -> Result<(), TestError> {
         match self.process {
-            Process::Node(node) => node.stop(),
-            Process::Ceiling(_) => Ok(()),
+            BrokerProcess::Node(node) => node.stop(),
+            BrokerProcess::Ceiling(_) => Ok(()),
         }
     }
 
     /// Kills the contestant with SIGKILL.
     pub fn kill(self) -> Result<(), TestError> {
         match self.process {
-            Process::Node(node) => node.kill(),
-            Process::Ceiling(_) => Ok(()),
+            BrokerProcess::Node(node) => node.kill(),
+            BrokerProcess::Ceiling(_) => Ok(()),
         }
     }
 
@@ -140,35 +140,35 @@ impl BrokerUnderTest {
     /// when it has no load.
     fn pause(&self) -> Result<(), TestError> {
         match &self.process {
-            Process::Node(node) => node.child.pause(),
-            Process::Ceiling(_) => Ok(()),
+            BrokerProcess::Node(node) => node.child.pause(),
+            BrokerProcess::Ceiling(_) => Ok(()),
         }
     }
 
     /// Sends SIGCONT to a node.
     fn resume(&self) -> Result<(), TestError> {
         match &self.process {
-            Process::Node(node) => node.child.resume(),
-            Process::Ceiling(_) => Ok(()),
+            BrokerProcess::Node(node) => node.child.resume(),
+            BrokerProcess::Ceiling(_) => Ok(()),
         }
     }
 
     /// Returns the time from a node's process start to its first response. Zero for a ceiling.
     pub fn time_to_first_response(&self) -> Duration {
         match &self.process {
-            Process::Node(node) => node.time_to_first_response,
-            Process::Ceiling(_) => Duration::ZERO,
+            BrokerProcess::Node(node) => node.time_to_first_response,
+            BrokerProcess::Ceiling(_) => Duration::ZERO,
         }
     }
 
-    fn node(name: &'static str, node: Node, data: &Path) -> BrokerUnderTest {
+    fn from_node(name: &'static str, node: Node, data: &Path) -> BrokerUnderTest {
         let fsync_configs = if node.kind == BrokerKind::Kafka { FSYNC_CONFIGS } else { &[] };
         BrokerUnderTest {
             name,
             address: node.address.clone(),
             fsync_configs,
             data: data.to_owned(),
-            process: Process::Node(node),
+            process: BrokerProcess::Node(node),
         }
     }
 }
@@ -220,7 +220,7 @@ impl<'a> BenchContext<'a> {
             (DurabilityModes::Tls, _) => self.shared_tls_node(name, "thalweg tls"),
             _ => self.shared_node(name),
         };
-        self.names(ours).into_iter().map(node).collect()
+        self.contestant_names(ours).into_iter().map(node).collect()
     }
 
     /// Returns the Thalweg clusters and, if requested, a Kafka cluster.
@@ -229,31 +229,31 @@ impl<'a> BenchContext<'a> {
             if let Some(found) = self.clusters.borrow().get(name) {
                 return Ok(Rc::clone(found));
             }
-            let started = self.cluster(name, None)?;
+            let started = self.start_cluster(name, None)?;
             self.clusters.borrow_mut().insert(name, Rc::clone(&started));
             Ok(started)
         };
-        self.names(ours).into_iter().map(cluster).collect()
+        self.contestant_names(ours).into_iter().map(cluster).collect()
     }
 
     /// Starts clusters for one case, with each node in its own network namespace. All other clusters are stopped.
     pub fn clusters_in_namespaces(&self) -> Result<Vec<Rc<Cluster>>, TestError> {
         self.clusters.borrow_mut().clear();
-        self.names(DurabilityModes::Default)
+        self.contestant_names(DurabilityModes::Default)
             .into_iter()
-            .map(|name| self.cluster(name, Some(Network::new(NODES.len())?)))
+            .map(|name| self.start_cluster(name, Some(Network::new(NODE_IDS.len())?)))
             .collect()
     }
 
-    fn cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
-        let plans = NODES.iter().map(|_| self.plan(name)).collect::<Result<_, _>>()?;
+    fn start_cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
+        let plans = NODE_IDS.iter().map(|_| self.launch_plan(name)).collect::<Result<_, _>>()?;
         Cluster::start(self.scenario_context, name, plans, network)
             .map(Rc::new)
             .context(format!("starting a three-node {name} cluster"))
     }
 
     /// Returns the names of the participating nodes.
-    pub fn names(&self, ours: DurabilityModes) -> Vec<&'static str> {
+    pub fn contestant_names(&self, ours: DurabilityModes) -> Vec<&'static str> {
         let ours = match ours {
             DurabilityModes::Default | DurabilityModes::Tls => &[THALWEG][..],
             DurabilityModes::PageCache => &[THALWEG_PAGECACHE],
@@ -267,16 +267,22 @@ impl<'a> BenchContext<'a> {
     /// Starts a ceiling in its own process.
     pub fn start_ceiling(&self, work: ceiling::CeilingConfig) -> Result<BrokerUnderTest, TestError> {
         let data = self.scenario_context.path("ceiling");
-        let pem = if work.io_model == IoModel::Tls { self.certificate()? } else { PathBuf::new() };
+        let pem = if work.io_model == IoModel::Tls { self.certificate_path()? } else { PathBuf::new() };
         let ceiling = CeilingBroker::start(work, &data, &self.scenario_context.path("ceiling.log"), &pem)?;
         let address = ceiling.address.clone();
-        Ok(BrokerUnderTest { name: CEILING, address, fsync_configs: &[], data, process: Process::Ceiling(ceiling) })
+        Ok(BrokerUnderTest {
+            name: CEILING,
+            address,
+            fsync_configs: &[],
+            data,
+            process: BrokerProcess::Ceiling(ceiling),
+        })
     }
 
     /// Returns the launch plan for a node with this name.
-    pub fn plan(&self, name: &str) -> Result<conformance::node::Plan, TestError> {
+    pub fn launch_plan(&self, name: &str) -> Result<conformance::node::LaunchConfig, TestError> {
         let kind = if name == KAFKA { BrokerKind::Kafka } else { BrokerKind::Thalweg };
-        let mut plan = self.scenario_context.plan_for(kind)?.with_config_file().with_benchmark_flags();
+        let mut plan = self.scenario_context.launch_config_for(kind)?.with_config_file().with_benchmark_flags();
         for (key, value) in COMMON_CONFIGS {
             plan = plan.with_config(key, value);
         }
@@ -286,12 +292,16 @@ impl<'a> BenchContext<'a> {
     }
 
     /// Starts a dedicated node for one workload.
-    pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<BrokerUnderTest, TestError> {
+    pub fn start_dedicated_node(
+        &self,
+        name: &'static str,
+        plan: &conformance::node::LaunchConfig,
+    ) -> Result<BrokerUnderTest, TestError> {
         if !plan.data.join("meta.properties").exists() {
             plan.format(self.scenario_context, &[]).context(format!("formatting storage for {name}"))?;
         }
         let node = plan.start(self.scenario_context).context(format!("starting {name}"))?;
-        Ok(BrokerUnderTest::node(name, node, &plan.data))
+        Ok(BrokerUnderTest::from_node(name, node, &plan.data))
     }
 
     /// Runs `work`, which starts or stops a node, while all idle Kafka nodes are suspended.
@@ -317,11 +327,11 @@ impl<'a> BenchContext<'a> {
     }
 
     /// Returns the file with a node's key and certificate, creating it on first use.
-    fn certificate(&self) -> Result<PathBuf, TestError> {
+    fn certificate_path(&self) -> Result<PathBuf, TestError> {
         let dir = self.scenario_context.path("security");
         let pem = dir.join("node-1.pem");
         if !pem.exists() {
-            let mut command = Command::new(external_tools::thalweg()?);
+            let mut command = Command::new(external_tools::thalweg_binary()?);
             command.args(["security", "init", "--host", "localhost", "--dir"]).arg(&dir);
             run(&mut command, CLIENT_DEADLINE)?;
         }
@@ -335,7 +345,7 @@ impl<'a> BenchContext<'a> {
             return Ok(Rc::clone(found));
         }
         let (pem, plan, [tls, controller]) =
-            (self.certificate()?, self.plan(name)?, [(); 2].map(|()| self.scenario_context.port()));
+            (self.certificate_path()?, self.launch_plan(name)?, [(); 2].map(|()| self.scenario_context.reserve_port()));
         let listeners = format!("PLAINTEXT://127.0.0.1:{},TLS://127.0.0.1:{tls}", plan.port);
         let plan = plan
             .with_config("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
@@ -344,7 +354,7 @@ impl<'a> BenchContext<'a> {
             .with_config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT")
             .with_config("ssl.keystore.type", "PEM")
             .with_config("ssl.keystore.location", &pem.display().to_string());
-        let mut started = self.start(name, &plan)?;
+        let mut started = self.start_dedicated_node(name, &plan)?;
         started.address = format!("{}127.0.0.1:{tls}", tls::TLS_SCHEME);
         if name == KAFKA {
             warm_up_jvm(&started).context("warming up")?;
@@ -358,7 +368,7 @@ impl<'a> BenchContext<'a> {
         if let Some(found) = self.nodes.borrow().get(name) {
             return Ok(Rc::clone(found));
         }
-        let started = Rc::new(self.start(name, &self.plan(name)?)?);
+        let started = Rc::new(self.start_dedicated_node(name, &self.launch_plan(name)?)?);
         if name == KAFKA {
             warm_up_jvm(&started).context("warming up")?;
         }
@@ -385,18 +395,19 @@ impl<'a> BenchContext<'a> {
 /// Produces and consumes small and large batches, so that a JVM has compiled those paths before it is measured.
 pub fn warm_up_jvm(on: &BrokerUnderTest) -> Result<(), TestError> {
     let topic = "warm-up";
-    admin::create(&on.address, topic, 2, &[])?;
+    admin::create_topic(&on.address, topic, 2, &[])?;
     for (partition, size) in [(0, 1 << 10), (1, 64 << 10)] {
-        let batch = batch::batch(size, 100);
-        let plan = Plan { topic, acks: 1, max_in_flight: 5, partitions: partition..partition + 1, batch: &batch };
-        produce::run_pipelined(&on.address, &plan, &StopCondition::new(WARM_UP, 2 << 30))?;
+        let batch = batch::batch_of_size(size, 100);
+        let plan =
+            ProduceLoadPlan { topic, acks: 1, max_in_flight: 5, partitions: partition..partition + 1, batch: &batch };
+        produce::run_pipelined(&on.address, &plan, &StopCondition::new(JVM_WARM_UP_DURATION, 2 << 30))?;
         load::consume::consume_repeatedly(
             &on.address,
             topic,
             partition,
             1 << 20,
-            &StopCondition::new(WARM_UP / 4, u64::MAX),
+            &StopCondition::new(JVM_WARM_UP_DURATION / 4, u64::MAX),
         )?;
     }
-    on.remove(topic)
+    on.remove_topic(topic)
 }

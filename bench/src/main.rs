@@ -28,7 +28,7 @@ use options::{Options, Task};
 use report::Report;
 use report::environment::RunEnvironment;
 use std::process::ExitCode;
-use workloads::Entry;
+use workloads::WorkloadCase;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -94,7 +94,7 @@ fn run_benchmarks(options: &Options) -> Result<(), TestError> {
 
 /// Runs one benchmark case and adds its results to the report. If the case fails, the results of the other cases are
 /// kept, but the run as a whole fails.
-fn run_case(entry: &Entry, lab: &BenchContext<'_>, report: &mut Report) {
+fn run_case(entry: &WorkloadCase, lab: &BenchContext<'_>, report: &mut Report) {
     let started = now();
     let ran = entry.run(lab);
     let elapsed_secs = (now() - started).as_secs_f64();

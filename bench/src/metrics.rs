@@ -33,11 +33,11 @@ const fn lower_is_better(name: &'static str, unit: &'static str) -> BenchMetric 
 }
 
 /// Throughput in batch bytes.
-pub const RATE: BenchMetric = higher_is_better("rate", "MB/s");
+pub const BYTE_RATE: BenchMetric = higher_is_better("rate", "MB/s");
 /// Requests per second. For loads that send one batch per request, this is also the number of batches per second.
-pub const REQUESTS: BenchMetric = higher_is_better("requests", "1/s");
+pub const REQUEST_RATE: BenchMetric = higher_is_better("requests", "1/s");
 /// Records per second.
-pub const RECORDS: BenchMetric = higher_is_better("records", "1/s");
+pub const RECORD_RATE: BenchMetric = higher_is_better("records", "1/s");
 /// The broker's CPU time (user plus system) per gigabyte (10^9 bytes) transferred.
 pub const CPU_BYTES: BenchMetric = lower_is_better("CPU per GB", "s");
 /// The contestant's user and system time per request.
@@ -51,24 +51,24 @@ pub const P99: BenchMetric = lower_is_better("p99", "us");
 /// 99.9th percentile latency.
 pub const P999: BenchMetric = lower_is_better("p99.9", "us");
 /// Resident memory after the round.
-pub const MEMORY: BenchMetric = lower_is_better("memory", "MiB");
+pub const RESIDENT_MEMORY: BenchMetric = lower_is_better("memory", "MiB");
 /// The latency of a 1 KiB append followed by fdatasync. The load generator performs these itself, without a broker, to
 /// show how fast the disk is.
 pub const FDATASYNC_P50: BenchMetric = lower_is_better("fdatasync p50", "us");
 /// The time from process start to the first response.
-pub const START: BenchMetric = lower_is_better("first response", "ms");
+pub const TIME_TO_FIRST_RESPONSE: BenchMetric = lower_is_better("first response", "ms");
 /// User and system time until the first response.
 pub const START_CPU: BenchMetric = lower_is_better("CPU to first response", "s");
 /// The time from SIGTERM to exit.
 pub const SHUTDOWN_TIME: BenchMetric = lower_is_better("shutdown time", "ms");
 /// The time from the first JoinGroup until every group has all its members.
-pub const STABLE: BenchMetric = lower_is_better("all groups stable", "ms");
+pub const TIME_TO_STABLE_GROUPS: BenchMetric = lower_is_better("all groups stable", "ms");
 /// The time from process start until a group can fetch its committed offsets.
 pub const OFFSETS_LOAD_TIME: BenchMetric = lower_is_better("offsets loaded", "ms");
 /// Heartbeat responses per second.
 pub const HEARTBEAT_RATE: BenchMetric = higher_is_better("heartbeats", "1/s");
 /// Median transaction commit latency.
-pub const COMMIT: BenchMetric = lower_is_better("commit p50", "us");
+pub const COMMIT_LATENCY_P50: BenchMetric = lower_is_better("commit p50", "us");
 /// The latency of one acks=all batch with nothing else in flight.
 pub const GROUP_COMMIT: BenchMetric = lower_is_better("single acks=all latency", "us");
 /// Commit responses per second.
@@ -88,25 +88,25 @@ pub const SLOWEST_HEARTBEAT: BenchMetric = lower_is_better("slowest heartbeat", 
 /// The time until all partitions of a new topic have accepted a batch.
 pub const TOPIC_CREATION_TIME: BenchMetric = lower_is_better("topic creation", "ms");
 /// The time from a topic deletion request until its directories are gone.
-pub const REMOVING: BenchMetric = lower_is_better("topic removal", "ms");
+pub const TOPIC_REMOVAL_TIME: BenchMetric = lower_is_better("topic removal", "ms");
 /// The time from a topic deletion request until 90% of its bytes are free on the file system.
 pub const SPACE_RECLAIM_TIME: BenchMetric = lower_is_better("time to free space", "ms");
 /// The number of file descriptors that a node holds for deleted files.
 pub const DELETED_OPEN: BenchMetric = lower_is_better("deleted files open", "descriptors");
 /// The number of Fetch requests from a Java consumer after one of its topics was deleted.
-pub const FETCHES_JAVA: BenchMetric = lower_is_better("Java fetches", "requests");
+pub const JAVA_FETCH_COUNT: BenchMetric = lower_is_better("Java fetches", "requests");
 /// The number of Fetch requests from a franz-go consumer after one of its topics was deleted.
-pub const FETCHES_GO: BenchMetric = lower_is_better("franz-go fetches", "requests");
+pub const FRANZ_GO_FETCH_COUNT: BenchMetric = lower_is_better("franz-go fetches", "requests");
 /// CPU steal time: the share of time in which a virtual machine's host ran something else.
 pub const CPU_STEAL: BenchMetric = lower_is_better("CPU steal", "%");
 /// The read throughput for a log evicted from the page cache.
 pub const COLD_READ_RATE: BenchMetric = higher_is_better("cold read", "MB/s");
 /// The time until a new replica is in sync, with as much data in tiered storage as on disk.
-pub const NEW_REPLICA_1X: BenchMetric = lower_is_better("new replica, 1 x remote", "ms");
+pub const REPLICA_SYNC_TIME_1X_REMOTE: BenchMetric = lower_is_better("new replica, 1 x remote", "ms");
 /// The time until a new replica is in sync, with five times as much data in tiered storage as on disk.
-pub const NEW_REPLICA_5X: BenchMetric = lower_is_better("new replica, 5 x remote", "ms");
+pub const REPLICA_SYNC_TIME_5X_REMOTE: BenchMetric = lower_is_better("new replica, 5 x remote", "ms");
 /// The time until a new replica is in sync, with twenty times as much data in tiered storage as on disk.
-pub const NEW_REPLICA_20X: BenchMetric = lower_is_better("new replica, 20 x remote", "ms");
+pub const REPLICA_SYNC_TIME_20X_REMOTE: BenchMetric = lower_is_better("new replica, 20 x remote", "ms");
 
 /// The time until a topic is compacted.
 pub const COMPACTION_TIME: BenchMetric = lower_is_better("compaction time", "s");
@@ -133,7 +133,7 @@ pub const AUTHORIZE_TIME: BenchMetric = lower_is_better("authorization check", "
 /// The time of one authorization decision with ten thousand ACLs.
 pub const AUTHORIZE_TIME_MANY_ACLS: BenchMetric = lower_is_better("authorization check, many ACLs", "ns");
 /// The memory used by an idle connection.
-pub const CONNECTION: BenchMetric = lower_is_better("memory per connection", "KiB");
+pub const MEMORY_PER_CONNECTION: BenchMetric = lower_is_better("memory per connection", "KiB");
 /// New connections per second, each with a full handshake.
 pub const HANDSHAKE_RATE: BenchMetric = higher_is_better("handshakes", "1/s");
 /// The deviation of librdkafka's fetch rate from its quota over one minute.
@@ -154,7 +154,7 @@ pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap as leader", "ms"
 /// node.
 pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap as follower", "ms");
 /// The number of records that the producer reported to the application as failed.
-pub const ERRORS: BenchMetric = lower_is_better("errors", "records");
+pub const FAILED_RECORDS: BenchMetric = lower_is_better("errors", "records");
 /// The maximum fetch latency during a large operation.
 pub const SLOWEST_FETCH: BenchMetric = lower_is_better("slowest fetch", "us");
 /// The replication throughput of a follower until it is back in sync.
@@ -162,7 +162,7 @@ pub const CATCH_UP_RATE: BenchMetric = higher_is_better("catch-up rate", "MB/s")
 /// The time from a node's failure until all its partitions have new leaders.
 pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("leader failover", "ms");
 /// The CPU time (user plus system) that the nodes use while no clients are connected.
-pub const IDLE: BenchMetric = lower_is_better("idle", "% of a core");
+pub const IDLE_CPU_USAGE: BenchMetric = lower_is_better("idle", "% of a core");
 
 /// The metrics of one round of one contestant.
 #[derive(Default)]
@@ -243,7 +243,7 @@ impl ContestantResults {
     }
 
     /// Adds a round.
-    pub fn add(&mut self, measure: RoundMetrics) {
+    pub fn add_round(&mut self, measure: RoundMetrics) {
         for (metric, value) in measure.0 {
             match self.figures.iter_mut().find(|series| series.name == metric.name) {
                 Some(series) => series.rounds.push(value),
@@ -265,7 +265,7 @@ impl ContestantResults {
 
 /// The results of one benchmark case, in which the same load is run against several brokers in turn.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Row {
+pub struct CaseResults {
     /// The workload name that selects the case on the command line.
     pub workload: String,
     /// The unique case name.
@@ -282,16 +282,20 @@ pub struct Row {
     pub seconds: f64,
 }
 
-impl Row {
+impl CaseResults {
     /// Creates a case with one round, in which each contestant had the given metrics.
     #[cfg(test)]
-    pub fn from_single_round<const N: usize>(workload: &str, case: &str, round: [(&str, RoundMetrics); N]) -> Row {
+    pub fn from_single_round<const N: usize>(
+        workload: &str,
+        case: &str,
+        round: [(&str, RoundMetrics); N],
+    ) -> CaseResults {
         let contests = round.map(|(contestant, measure)| {
             let mut results = ContestantResults::new(contestant);
-            results.add(measure);
+            results.add_round(measure);
             results
         });
-        Row {
+        CaseResults {
             workload: workload.to_owned(),
             case: case.to_owned(),
             load: String::new(),
@@ -307,14 +311,14 @@ impl Row {
     }
 
     /// Returns a contestant's best value for a metric.
-    pub fn best(&self, contestant: &str, metric: &str) -> Option<f64> {
+    pub fn best_value(&self, contestant: &str, metric: &str) -> Option<f64> {
         self.results_for(contestant)?.metric(metric).map(MetricSeries::best).filter(|best| best.is_finite())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BetterDirection, ContestantResults, MetricSeries, P50, RATE, RoundMetrics};
+    use super::{BYTE_RATE, BetterDirection, ContestantResults, MetricSeries, P50, RoundMetrics};
 
     #[test]
     fn median_and_best_value_depend_on_whether_higher_is_better() {
@@ -332,8 +336,8 @@ mod tests {
     #[test]
     fn non_finite_round_value_is_left_out_of_metric_series() {
         let mut results = ContestantResults::new("x");
-        results.add(RoundMetrics::default().with(RATE, 5.0).with(P50, f64::NAN));
-        results.add(RoundMetrics::default().with(RATE, 7.0).with(P50, 1.0));
+        results.add_round(RoundMetrics::default().with(BYTE_RATE, 5.0).with(P50, f64::NAN));
+        results.add_round(RoundMetrics::default().with(BYTE_RATE, 7.0).with(P50, 1.0));
         assert_eq!(results.metric("rate").expect("there").rounds, [5.0, 7.0]);
         assert_eq!(results.metric("p50").expect("there").rounds, [1.0]);
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 /// The default number of rounds, excluding the warm-up.
 const DEFAULT_ROUNDS: usize = 5;
 /// The default length of a round, in seconds.
-const SECONDS: f64 = 0.8;
+const DEFAULT_ROUND_SECS: f64 = 0.8;
 
 /// The name prefix of all three-node cases.
-const CLUSTER: &str = "cluster";
+const CLUSTER_CASE_PREFIX: &str = "cluster";
 
 /// The usage text.
 pub const USAGE: &str =
@@ -70,7 +70,7 @@ impl Options {
     /// Returns whether a case is selected.
     pub fn selects(&self, workload: &str, case: &str) -> bool {
         if self.filters.is_empty() {
-            return !case.starts_with(CLUSTER);
+            return !case.starts_with(CLUSTER_CASE_PREFIX);
         }
         self.filters.iter().any(|word| word == workload || case.starts_with(word.as_str()))
     }
@@ -96,7 +96,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
         other_build: None,
         keep_cores_awake: false,
         rounds: DEFAULT_ROUNDS,
-        time: Duration::from_secs_f64(SECONDS),
+        time: Duration::from_secs_f64(DEFAULT_ROUND_SECS),
         output_dir: conformance::harness::workspace_root().join("target/bench"),
         filters: Vec::new(),
         command: format!("cargo xtask bench {}", words.join(" ")).trim_end().to_owned(),
@@ -107,7 +107,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
             rest.next().ok_or_else(|| TestError::Failed(format!("{word} requires {description}\n{USAGE}")))
         };
         match word.as_str() {
-            "--cluster" => options.filters.push(CLUSTER.to_owned()),
+            "--cluster" => options.filters.push(CLUSTER_CASE_PREFIX.to_owned()),
             "--no-cpu-idle" => options.keep_cores_awake = true,
             "--against" => match value("kafka")?.as_str() {
                 "kafka" => options.include_kafka = true,

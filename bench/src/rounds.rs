@@ -1,7 +1,7 @@
 //! Runs a benchmark case. In each round, the same load is run against every broker in turn, so that a busy host slows
 //! all brokers equally.
 
-use crate::metrics::{ContestantResults, RoundMetrics, Row};
+use crate::metrics::{CaseResults, ContestantResults, RoundMetrics};
 use crate::options::Options;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::now;
@@ -48,7 +48,7 @@ pub fn run_interleaved<C: BenchContestant>(
     case: BenchCase,
     contestants: &[Rc<C>],
     mut round: impl FnMut(&C, Round) -> Result<RoundMetrics, TestError>,
-) -> Result<Row, TestError> {
+) -> Result<CaseResults, TestError> {
     // A very slow contestant must not use up the time of the later workloads.
     let time_budget = (options.time.mul_f64(TIME_BUDGET_FACTOR) + ROUND_OVERHEAD) * options.rounds as u32;
     let mut spent = vec![Duration::ZERO; contestants.len()];
@@ -67,11 +67,11 @@ pub fn run_interleaved<C: BenchContestant>(
             // deliberately long.
             if number > 0 {
                 *spent += now() - started;
-                results.add(measure);
+                results.add_round(measure);
             }
         }
     }
-    Ok(case.row(contests))
+    Ok(case.into_case_results(contests))
 }
 
 /// Returns the order in which `count` contestants run in round `number`.
@@ -93,7 +93,7 @@ pub fn run_alternating<C: BenchContestant>(
     contestants: &[Rc<C>],
     rounds: impl Fn(&C) -> usize,
     mut round: impl FnMut(&C, usize) -> Result<RoundMetrics, TestError>,
-) -> Result<Row, TestError> {
+) -> Result<CaseResults, TestError> {
     let mut contests: Vec<ContestantResults> =
         contestants.iter().map(|one| ContestantResults::new(one.name())).collect();
     let max_rounds = contestants.iter().map(|one| rounds(one)).max().unwrap_or(0);
@@ -105,17 +105,17 @@ pub fn run_alternating<C: BenchContestant>(
                 let metrics =
                     measure.0.iter().map(|(metric, value)| format!("{} {value:.0} {}", metric.name, metric.unit));
                 println!("    {label}: {}", metrics.collect::<Vec<_>>().join(", "));
-                results.add(measure);
+                results.add_round(measure);
             }
         }
     }
-    Ok(case.row(contests))
+    Ok(case.into_case_results(contests))
 }
 
 impl BenchCase {
     /// Combines the case with its results.
-    pub fn row(self, contests: Vec<ContestantResults>) -> Row {
-        Row {
+    pub fn into_case_results(self, contests: Vec<ContestantResults>) -> CaseResults {
+        CaseResults {
             workload: self.workload.to_owned(),
             case: self.name,
             load: self.load,

@@ -20,9 +20,9 @@ use std::sync::{Arc, LazyLock};
 pub const TLS_SCHEME: &str = "tls://";
 
 /// A client's connection.
-pub type Client = Box<StreamOwned<ClientConnection, TcpStream>>;
+pub type TlsClientStream = Box<StreamOwned<ClientConnection, TcpStream>>;
 
-static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+static CLIENT_CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     let builder = ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder.expect("the provider should support TLS 1.3").dangerous();
     let mut config = builder.with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate)).with_no_client_auth();
@@ -37,9 +37,9 @@ fn crypto_provider() -> Arc<CryptoProvider> {
 }
 
 /// Starts TLS 1.3 on a socket and waits for the handshake to complete.
-pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
+pub fn handshake(mut socket: TcpStream) -> Result<TlsClientStream, TestError> {
     let name = ServerName::try_from("localhost").map_err(to_test_error)?;
-    let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(to_test_error)?;
+    let mut connection = ClientConnection::new(Arc::clone(&CLIENT_CONFIG), name).map_err(to_test_error)?;
     while connection.is_handshaking() {
         connection.complete_io(&mut socket).context("performing a TLS handshake")?;
     }
@@ -47,7 +47,7 @@ pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
 }
 
 /// Returns the ceiling's server config, using the key and certificate in a PEM file.
-pub fn server(pem: &Path) -> Result<Arc<ServerConfig>, TestError> {
+pub fn load_server_config(pem: &Path) -> Result<Arc<ServerConfig>, TestError> {
     let chain =
         CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(to_test_error);
     let key = PrivateKeyDer::from_pem_file(pem).map_err(to_test_error).context(pem.display())?;

@@ -48,19 +48,19 @@ impl Writer {
     }
 
     /// Writes a null string.
-    pub fn null(&mut self) -> &mut Writer {
+    pub fn null_string(&mut self) -> &mut Writer {
         self.i16(-1)
     }
 
     /// Writes a length-prefixed byte array.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Writer {
-        self.count(bytes.len());
+        self.array_length(bytes.len());
         self.0.extend_from_slice(bytes);
         self
     }
 
     /// Writes an array length.
-    pub fn count(&mut self, count: usize) -> &mut Writer {
+    pub fn array_length(&mut self, count: usize) -> &mut Writer {
         self.i32(i32::try_from(count).unwrap_or(i32::MAX))
     }
 
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the length of an array or byte array. Null is read as 0.
-    pub fn count(&mut self) -> Result<usize, TestError> {
+    pub fn array_length(&mut self) -> Result<usize, TestError> {
         let count = usize::try_from(self.i32()?).unwrap_or(0);
         // Every element takes at least one byte, so a count larger than the buffer is invalid.
         if count > self.bytes.len() {
@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a byte array. Null is read as empty.
     pub fn bytes(&mut self) -> Result<&'a [u8], TestError> {
-        let length = self.count()?;
+        let length = self.array_length()?;
         self.read_slice(length)
     }
 
@@ -144,12 +144,12 @@ impl<'a> Reader<'a> {
 }
 
 /// Reads an int32 at position `at`.
-pub fn int32(bytes: &[u8], at: usize) -> Option<i32> {
+pub fn read_i32_at(bytes: &[u8], at: usize) -> Option<i32> {
     bytes.get(at..at + 4).and_then(|four| four.try_into().ok()).map(i32::from_be_bytes)
 }
 
 /// Reads an int64 at position `at`.
-pub fn int64(bytes: &[u8], at: usize) -> Option<i64> {
+pub fn read_i64_at(bytes: &[u8], at: usize) -> Option<i64> {
     bytes.get(at..at + 8).and_then(|eight| eight.try_into().ok()).map(i64::from_be_bytes)
 }
 
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn reader_returns_written_fields_and_fails_at_end_of_buffer() {
         let mut writer = Writer::default();
-        writer.i16(7).string("name").bytes(b"abc").null();
+        writer.i16(7).string("name").bytes(b"abc").null_string();
         let mut reader = Reader::new(&writer.0);
         assert_eq!(reader.i16().expect("there"), 7);
         assert_eq!(reader.string().expect("there"), b"name");
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn length_beyond_buffer_is_rejected() {
-        assert!(Reader::new(&[0x7f, 0xff, 0xff, 0xff, 1]).count().is_err());
+        assert!(Reader::new(&[0x7f, 0xff, 0xff, 0xff, 1]).array_length().is_err());
         assert!(Reader::new(&[0, 9, 1]).string().is_err());
     }
 }

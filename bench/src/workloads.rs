@@ -21,13 +21,15 @@ mod transactions;
 
 use crate::context::{BenchContext, BrokerUnderTest};
 use crate::load::stats::LoadStats;
-use crate::metrics::{CPU_BYTES, CPU_REQUEST, MEMORY, P50, P99, RATE, REQUESTS, RoundMetrics, Row};
+use crate::metrics::{
+    BYTE_RATE, CPU_BYTES, CPU_REQUEST, CaseResults, P50, P99, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics,
+};
 use crate::resource_usage;
 use conformance::error::TestError;
 use conformance::process::now;
 
 /// One case of a workload.
-pub struct Entry {
+pub struct WorkloadCase {
     /// The workload name, which selects all of its cases.
     pub workload: &'static str,
     /// The unique case name.
@@ -35,25 +37,25 @@ pub struct Entry {
     run: Box<WorkloadFn>,
 }
 
-type WorkloadFn = dyn Fn(&BenchContext<'_>) -> Result<Row, TestError>;
+type WorkloadFn = dyn Fn(&BenchContext<'_>) -> Result<CaseResults, TestError>;
 
-impl Entry {
+impl WorkloadCase {
     fn new(
         workload: &'static str,
         case: impl Into<String>,
-        run: impl Fn(&BenchContext<'_>) -> Result<Row, TestError> + 'static,
-    ) -> Entry {
-        Entry { workload, case: case.into(), run: Box::new(run) }
+        run: impl Fn(&BenchContext<'_>) -> Result<CaseResults, TestError> + 'static,
+    ) -> WorkloadCase {
+        WorkloadCase { workload, case: case.into(), run: Box::new(run) }
     }
 
     /// Runs the case's rounds.
-    pub fn run(&self, lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    pub fn run(&self, lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
         (self.run)(lab)
     }
 }
 
 /// Returns all cases, in the order in which they run.
-pub fn all() -> Vec<Entry> {
+pub fn all() -> Vec<WorkloadCase> {
     let mut all = ingest::entries();
     all.extend(clients::entries());
     all.extend(fetch::entries());
@@ -111,13 +113,13 @@ impl LoadResult {
         let [p50, p99] = self.stats.quantiles_us([0.5, 0.99]);
         let requests = self.stats.requests as f64;
         RoundMetrics::default()
-            .with(RATE, self.gigabytes() * 1e3 / self.seconds)
-            .with(REQUESTS, requests / self.seconds)
+            .with(BYTE_RATE, self.gigabytes() * 1e3 / self.seconds)
+            .with(REQUEST_RATE, requests / self.seconds)
             .with(CPU_BYTES, self.cpu_seconds / self.gigabytes())
             .with(CPU_REQUEST, self.cpu_seconds / requests * 1e6)
             .with(P50, p50)
             .with(P99, p99)
-            .with(MEMORY, self.memory_mib)
+            .with(RESIDENT_MEMORY, self.memory_mib)
     }
 }
 

@@ -6,7 +6,7 @@ use group_coordinator::Record;
 use protocol::consumer_protocol;
 
 /// Fuzzes coordinator records. The input alternates length-prefixed keys and values; a value may be a tombstone.
-pub fn coordinator(data: &[u8]) {
+pub fn fuzz_coordinator_records(data: &[u8]) {
     let mut take = FuzzInput(data);
     while !take.is_empty() {
         let (tombstone, key) = (take.read_u8() & 1 != 0, take.read_prefixed());
@@ -20,7 +20,7 @@ pub fn coordinator(data: &[u8]) {
 }
 
 /// Fuzzes consumer protocol subscriptions and assignments. The first byte selects which.
-pub fn consumer_protocol(data: &[u8]) {
+pub fn fuzz_consumer_protocol(data: &[u8]) {
     let mut take = FuzzInput(data);
     let kind = take.read_u8();
     let bytes = take.0;

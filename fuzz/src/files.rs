@@ -13,7 +13,7 @@ use std::sync::Arc;
 use types::Offset;
 
 /// Fuzzes index entries and producer snapshots.
-pub fn indexes(data: &[u8]) {
+pub fn fuzz_indexes(data: &[u8]) {
     with_heap_limit(data.len(), 0, || {
         let offsets = OffsetEntry::parse_all(data);
         assert!(offsets.is_sorted_by(|a, b| a.relative_offset < b.relative_offset), "offsets should be ascending");
@@ -33,14 +33,14 @@ pub fn indexes(data: &[u8]) {
 }
 
 /// Fuzzes text files and file names. The first byte selects the kind.
-pub fn checkpoints(data: &[u8]) {
+pub fn fuzz_checkpoints(data: &[u8]) {
     let mut take = FuzzInput(data);
     let kind = take.read_u8();
     let text = String::from_utf8_lossy(take.0);
     let (disk, dir) = (FaultyMemDisk::new(1), Path::new("/d"));
-    write(&disk, &dir.join("leader-epoch-checkpoint"), take.0);
-    write(&disk, &dir.join("checkpoint"), take.0);
-    write(&disk, &dir.join("meta.properties"), take.0);
+    write_file(&disk, &dir.join("leader-epoch-checkpoint"), take.0);
+    write_file(&disk, &dir.join("checkpoint"), take.0);
+    write_file(&disk, &dir.join("meta.properties"), take.0);
     // The allowance covers the text, its lines and their fields, each a small heap allocation.
     with_heap_limit(data.len(), 32 * data.len(), || match kind % 6 {
         0 => {
@@ -91,7 +91,7 @@ pub fn checkpoints(data: &[u8]) {
 }
 
 /// Writes a file to an in-memory disk.
-pub(crate) fn write(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
+pub(crate) fn write_file(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
     if let Some(dir) = path.parent() {
         disk.create_dir(dir).expect("the in-memory disk should not fail");
     }

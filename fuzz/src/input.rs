@@ -18,7 +18,7 @@ impl<'a> FuzzInput<'a> {
     }
 
     /// Reads up to `len` bytes.
-    pub fn bytes(&mut self, len: usize) -> &'a [u8] {
+    pub fn read_bytes(&mut self, len: usize) -> &'a [u8] {
         let (head, rest) = self.0.split_at(len.min(self.0.len()));
         self.0 = rest;
         head
@@ -27,7 +27,7 @@ impl<'a> FuzzInput<'a> {
     /// Reads bytes that are prefixed with a two-byte length.
     pub fn read_prefixed(&mut self) -> &'a [u8] {
         let len = self.read_u16();
-        self.bytes(len)
+        self.read_bytes(len)
     }
 
     /// Returns whether the input is exhausted.

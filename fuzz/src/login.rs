@@ -54,14 +54,14 @@ impl CredentialStore for AnyUserCredentials {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
-    fn scram(&self, hash: ScramHash, _: &str) -> Option<ScramCredential> {
+    fn scram_credential(&self, hash: ScramHash, _: &str) -> Option<ScramCredential> {
         Some(ScramCredential::from_salted_password(hash, b"unknown", b"salt".to_vec(), 4096))
     }
     fn delegation_token(&self, hash: ScramHash, id: &str) -> Option<(String, ScramCredential, i64)> {
-        Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
+        Some(("owner".to_owned(), self.scram_credential(hash, id)?, i64::MAX))
     }
     fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
-        PROVIDER.validator.check(token, &PROVIDER.keys, NOW_MS)
+        PROVIDER.validator.validate_token(token, &PROVIDER.keys, NOW_MS)
     }
     fn new_nonce(&self) -> String {
         "server".to_owned()
@@ -73,7 +73,7 @@ impl CredentialStore for AnyUserCredentials {
 
 /// Fuzzes SASL authentication. The input is a byte that selects the mechanism, followed by length-prefixed client
 /// messages.
-pub fn sasl(data: &[u8]) {
+pub fn fuzz_sasl(data: &[u8]) {
     let mechanisms = [
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
@@ -95,25 +95,25 @@ pub fn sasl(data: &[u8]) {
 
 /// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is
 /// validated twice: once with a valid signature, so that the claims are parsed, and once with a forged signature.
-pub fn jwt(data: &[u8]) {
+pub fn fuzz_jwt(data: &[u8]) {
     let IdentityProvider { key, keys, validator } = &*PROVIDER;
     let mut take = FuzzInput(data);
     let signed = [take.read_prefixed(), take.read_prefixed()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("signing should succeed");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
     with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
-        if let Ok(checked) = validator.check(&token(signature.as_ref()), keys, NOW_MS) {
+        if let Ok(checked) = validator.validate_token(&token(signature.as_ref()), keys, NOW_MS) {
             assert!(!checked.principal.is_empty() && checked.expires_at_ms > NOW_MS - 30_000, "{checked:?}");
         }
         let forged = token(&take.0[..take.0.len().min(64)]);
-        assert!(validator.check(&forged, keys, NOW_MS).is_err(), "a forged token was accepted");
+        assert!(validator.validate_token(&forged, keys, NOW_MS).is_err(), "a forged token was accepted");
         drop(auth::unverified_user(&forged, "sub"));
-        drop(KeySet::parse(take.0).map(|other| validator.check(&forged, &other, NOW_MS)));
+        drop(KeySet::parse(take.0).map(|other| validator.validate_token(&forged, &other, NOW_MS)));
     });
 }
 
 /// Fuzzes the Postgres startup handshake. The input is the client's bytes in length-prefixed chunks.
-pub fn postgres_startup(data: &[u8]) {
+pub fn fuzz_postgres_startup(data: &[u8]) {
     let (mut take, mut handshake) = (FuzzInput(data), Handshake::new((1, 2), Some(&AnyUserCredentials), true));
     with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
         while !take.is_empty() {
@@ -127,16 +127,16 @@ pub fn postgres_startup(data: &[u8]) {
 }
 
 /// Fuzzes all HTTP request processing that happens before authentication.
-pub fn http(data: &[u8]) {
+pub fn fuzz_http(data: &[u8]) {
     let handler = async |mut request: Request| {
-        let (path, query, accept) = (&request.path, &request.query, request.accept());
+        let (path, query, accept) = (&request.path, &request.query, request.accept_header());
         let head = schema_formats::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
         drop((
             request.cookie("session"),
-            request.base("localhost"),
+            request.base_url("localhost"),
             RequiredPermission::for_path(&State::default(), &head),
         ));
-        match (request.credentials(), request.body().await) {
+        match (request.credentials(), request.read_body().await) {
             (Err(response), _) => response,
             (_, Err(rejected)) => rejected.into(),
             (Ok(_), Ok(_)) => Response::text(401, "unknown user"),

@@ -8,11 +8,11 @@ use protocol::metadata_record::MetadataRecord;
 use raft::{ElectionState, SnapshotReader};
 
 /// The memory allowance for an image's maps, in addition to the record bytes.
-const IMAGE: usize = 4 << 20;
+const IMAGE_ALLOWANCE_BYTES: usize = 4 << 20;
 
 /// Fuzzes length-prefixed metadata record frames. Applies every record that decodes to a metadata image, then checks
 /// that writing the image out as records and replaying them gives the same image.
-pub fn metadata(data: &[u8]) {
+pub fn fuzz_metadata_records(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());
     while !take.is_empty() {
@@ -25,22 +25,26 @@ pub fn metadata(data: &[u8]) {
         assert_eq!(again.encode_frame(version).as_ref(), Ok(&written));
         records.push(record);
     }
-    with_heap_limit(data.len(), IMAGE + 64 * data.len(), || {
+    with_heap_limit(data.len(), IMAGE_ALLOWANCE_BYTES + 64 * data.len(), || {
         records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     });
     if image.in_transaction() {
         return;
     }
-    let frames = frames(&image);
+    let frames = encode_image_frames(&image);
     let mut copy = MetadataImage::default();
     for frame in &frames {
         let (record, _) = MetadataRecord::decode_frame(frame).expect("an encoded record should decode");
         copy.apply(&record, &mut MetadataChanges::default());
     }
-    assert_eq!(self::frames(&copy), frames, "an image loaded from a snapshot should produce the same snapshot");
+    assert_eq!(
+        self::encode_image_frames(&copy),
+        frames,
+        "an image loaded from a snapshot should produce the same snapshot"
+    );
 }
 
-fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
+fn encode_image_frames(image: &MetadataImage) -> Vec<Vec<u8>> {
     let encode = |(record, version): (MetadataRecord<'static>, i16)| record.encode_frame(version);
     image
         .to_records()
@@ -50,7 +54,7 @@ fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
 }
 
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.
-pub fn snapshot(data: &[u8]) {
+pub fn fuzz_snapshot(data: &[u8]) {
     let mut take = FuzzInput(data);
     let fixups = take.read_u8();
     let mut bytes = take.0.to_vec();

@@ -25,13 +25,13 @@ pub fn generate_input(seeds: &[Vec<u8>], number: usize) -> Vec<u8> {
     let mut bytes = seeds[random_below(&mut rng, seeds.len())].clone();
     for _ in 0..1 << rng.below(MUTATION_LEVELS) {
         let other = &seeds[random_below(&mut rng, seeds.len())];
-        change(&mut bytes, other, &mut rng);
+        apply_random_mutation(&mut bytes, other, &mut rng);
     }
     bytes.truncate(MAX_INPUT_BYTES);
     bytes
 }
 
-fn change(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
+fn apply_random_mutation(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
     let at = random_below(rng, bytes.len() + 1);
     match rng.below(10) {
         0 | 1 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << rng.below(8)),
@@ -48,16 +48,16 @@ fn change(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
             let more = rng.below(33) as i64 - 16;
             mutate_integer(bytes, at, rng, |old| old.wrapping_add(more));
         }
-        5 => drop(bytes.drain(range(bytes.len(), rng))),
+        5 => drop(bytes.drain(random_range(bytes.len(), rng))),
         6 => {
             let (byte, count) = (rng.next_u64() as u8, 1 << rng.below(8));
             drop(bytes.splice(at..at, std::iter::repeat_n(byte, count)));
         }
         7 => {
-            let copied = bytes[range(bytes.len(), rng)].to_vec();
+            let copied = bytes[random_range(bytes.len(), rng)].to_vec();
             drop(bytes.splice(at..at, copied));
         }
-        8 => bytes.iter_mut().skip(at).zip(&other[range(other.len(), rng)]).for_each(|(byte, new)| *byte = *new),
+        8 => bytes.iter_mut().skip(at).zip(&other[random_range(other.len(), rng)]).for_each(|(byte, new)| *byte = *new),
         _ => {
             // Splice the start of one input with the end of another.
             bytes.truncate(at);
@@ -75,7 +75,7 @@ fn mutate_integer(bytes: &mut [u8], at: usize, rng: &mut SeededRng, change: impl
 }
 
 /// Returns a random range within `len` bytes, biased toward short ones.
-fn range(len: usize, rng: &mut SeededRng) -> std::ops::Range<usize> {
+fn random_range(len: usize, rng: &mut SeededRng) -> std::ops::Range<usize> {
     let from = random_below(rng, len + 1);
     let doublings = rng.below(10);
     from..len.min(from + 1 + random_below(rng, 1 << doublings))

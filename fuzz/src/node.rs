@@ -24,9 +24,9 @@ const FRAMES_MAX: usize = 24;
 /// The node iterations to run after each request. A metadata change takes several.
 const STEPS_PER_REQUEST: usize = 4;
 /// The memory allowance for one input, mostly for topics and their partitions (up to 10,000 per request).
-const NODE: usize = 512 << 20;
+const NODE_ALLOWANCE_BYTES: usize = 512 << 20;
 /// The node's log directory.
-pub(crate) const DIR: &str = "/d";
+pub(crate) const LOG_DIR: &str = "/d";
 pub(crate) const DIRECTORY_ID: u128 = 555;
 pub(crate) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The node's start time, in milliseconds since the Unix epoch.
@@ -68,11 +68,11 @@ impl Clock for InputClock {
 
 /// Fuzzes a node with request frames. Each frame is preceded by a one-byte delay, in units of 128 ms, and a two-byte
 /// length that replaces its size prefix.
-pub fn node(data: &[u8]) {
+pub fn fuzz_node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
-    with_heap_limit(data.len(), NODE, || run(FuzzInput(data)));
+    with_heap_limit(data.len(), NODE_ALLOWANCE_BYTES, || run(FuzzInput(data)));
 }
 
 pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Environment {
@@ -80,7 +80,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk: Arc::new(disk.clone()),
         network: Network::Frames,
-        workers: Arc::new(SequentialExecutor),
+        startup_runner: Arc::new(SequentialExecutor),
         peer_connections: Some(PeerConnections::from_single_transport(
             &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
         )),
@@ -93,7 +93,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
 }
 
 /// Waits for the response to a request; `None` if there is none.
-pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingResponse> {
+pub(crate) async fn await_response(mut reply: Reply) -> Option<network::OutgoingResponse> {
     loop {
         reply = match reply {
             Reply::Blocking(undecided) => undecided.await,
@@ -106,7 +106,7 @@ pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingRespon
 
 fn run(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
-    format(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
+    format_storage(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
     let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node should start");
     let address = "127.0.0.1:4242".parse().expect("the address should parse");
     let mut connection = node.connect(address);
@@ -117,7 +117,7 @@ fn run(mut take: FuzzInput<'_>) {
         }
         clock.advance(u64::from(take.read_u8()) * 128);
         match connection.send_frame(take.read_prefixed()) {
-            reply @ (Reply::Deferred(_) | Reply::Blocking(_)) => waiting.push(Box::pin(response(reply))),
+            reply @ (Reply::Deferred(_) | Reply::Blocking(_)) => waiting.push(Box::pin(await_response(reply))),
             Reply::RespondAndClose(_, reason) | Reply::Close(reason) => {
                 assert!(!reason.is_empty(), "a closed connection should have a reason");
                 connection = node.connect(address);
@@ -132,7 +132,7 @@ fn run(mut take: FuzzInput<'_>) {
             let mut cx = Context::from_waker(Waker::noop());
             waiting.retain_mut(|pending| pending.as_mut().poll(&mut cx).is_pending());
         }
-        assert_eq!(node.failed(), None, "a client should not be able to make the node fail");
+        assert_eq!(node.failure_reason(), None, "a client should not be able to make the node fail");
     }
 }
 
@@ -158,7 +158,7 @@ fn configuration() -> NodeConfig {
         ("controller.quorum.bootstrap.servers", "127.0.0.1:1"),
         ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
         ("controller.listener.names", "CONTROLLER"),
-        ("log.dirs", DIR),
+        ("log.dirs", LOG_DIR),
         ("offsets.topic.replication.factor", "1"),
         ("offsets.topic.num.partitions", "1"),
         ("group.initial.rebalance.delay.ms", "0"),
@@ -170,15 +170,15 @@ fn configuration() -> NodeConfig {
 }
 
 /// Writes the files that `storage format` writes.
-pub(crate) fn format(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i16)]) {
+pub(crate) fn format_storage(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i16)]) {
     let directory_id = Uuid(DIRECTORY_ID);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter =
         Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], min_kraft_version: 0, max_kraft_version: 1 };
     let now = Timestamp(START_MS as i64);
     let voters = Voters { voters: vec![voter] };
-    raft_runtime::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters))
+    raft_runtime::write_bootstrap(disk, Path::new(LOG_DIR), now, levels, Some(&voters))
         .expect("the in-memory disk should not fail");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
-    meta.store(disk, Path::new(DIR)).expect("the in-memory disk should not fail");
+    meta.store(disk, Path::new(LOG_DIR)).expect("the in-memory disk should not fail");
 }

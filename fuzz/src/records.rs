@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// The memory allowance for one LZ4 or Snappy block: the largest block size in their formats.
-const BLOCK: usize = 4 << 20;
+const BLOCK_ALLOWANCE_BYTES: usize = 4 << 20;
 /// The limit on decompressed record bytes in these targets.
 const RECORDS_MAX: usize = 256 << 10;
 /// The position of the first byte that a batch's CRC covers.
@@ -56,7 +56,7 @@ fn policy_from_byte(byte: u8) -> ProducePolicy {
 
 /// Fuzzes consecutive batches, as found in a log or Produce request. The first two bytes select a validation policy and
 /// whether the first batch's length and CRC are fixed.
-pub fn batch(data: &[u8]) {
+pub fn fuzz_batch(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (choice, fix_crc) = (take.read_u8(), take.read_u8());
     let mut bytes = take.0.to_vec();
@@ -65,12 +65,12 @@ pub fn batch(data: &[u8]) {
         fix_length_and_crc(&mut bytes, size);
     }
     read_all_paths(&bytes);
-    produce(&bytes, &policy_from_byte(choice));
+    check_valid_batch_is_readable(&bytes, &policy_from_byte(choice));
 }
 
 /// Fuzzes a batch payload behind a valid header. The input starts with two bytes that select the policy and codec, and
 /// a two-byte record count.
-pub fn payload(data: &[u8]) {
+pub fn fuzz_payload(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (choice, codec) = (take.read_u8(), codec_from_byte(take.read_u8()));
     let count = take.read_u16() as i32;
@@ -92,7 +92,7 @@ pub fn payload(data: &[u8]) {
     let size = bytes.len();
     fix_length_and_crc(&mut bytes, size);
     read_all_paths(&bytes);
-    produce(&bytes, &policy_from_byte(choice));
+    check_valid_batch_is_readable(&bytes, &policy_from_byte(choice));
 }
 
 /// Reads stored batches through every read path.
@@ -126,7 +126,7 @@ fn summarize_record(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>
 
 fn read_buffered(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
     // The allowance covers the records and the list that this target builds from them.
-    with_heap_limit(input, BLOCK + 4 * RECORDS_MAX + 64 * input, || {
+    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + 4 * RECORDS_MAX + 64 * input, || {
         let mut scratch = Vec::new();
         let records = batch.records(&mut scratch, RECORDS_MAX).ok()?;
         let mut read = RecordSummaries::new();
@@ -141,7 +141,7 @@ fn read_buffered(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries>
 }
 
 fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
-    with_heap_limit(input, BLOCK + RECORDS_MAX + 64 * input, || {
+    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + RECORDS_MAX + 64 * input, || {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut read = RecordSummaries::new();
             let mut full = false;
@@ -159,7 +159,7 @@ fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries>
 }
 
 fn read_timestamps(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
-    with_heap_limit(input, BLOCK + 64 * input, || {
+    with_heap_limit(input, BLOCK_ALLOWANCE_BYTES + 64 * input, || {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut times = Vec::new();
             let done = batch.for_each_timestamp(scratch, RECORDS_MAX, |timestamp, offset| {
@@ -172,8 +172,8 @@ fn read_timestamps(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)
 }
 
 /// Checks that a consumer can read any batch that passes validation.
-fn produce(bytes: &[u8], policy: &ProducePolicy) {
-    with_heap_limit(bytes.len(), BLOCK + 2 * policy.batch_bytes_max, || {
+fn check_valid_batch_is_readable(bytes: &[u8], policy: &ProducePolicy) {
+    with_heap_limit(bytes.len(), BLOCK_ALLOWANCE_BYTES + 2 * policy.batch_bytes_max, || {
         SCRATCH.with_borrow_mut(|scratch| {
             let Ok(valid) = validate(bytes, policy, scratch) else { return };
             let stored = [&valid.stamp(Offset(7), LeaderEpoch(3))[..], valid.payload()].concat();
@@ -195,11 +195,12 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
 
 /// Fuzzes a codec. One byte selects the codec and one the size limit. Output must not exceed the limit by more than a
 /// chunk, and compression must round-trip.
-pub fn compression(data: &[u8]) {
+pub fn fuzz_compression(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (codec, bound) = (codec_from_byte(take.read_u8()), usize::from(take.read_u8()) << 10);
     let mut out = Vec::new();
-    let done = with_heap_limit(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));
+    let done =
+        with_heap_limit(data.len(), BLOCK_ALLOWANCE_BYTES + 4 * bound, || decompress(codec, take.0, bound, &mut out));
     assert!(
         done.is_err() || out.len() <= bound || codec == Codec::None,
         "decompressed {} bytes with a limit of {bound}",

@@ -4,11 +4,11 @@
 //! A log that opens can be read to its end, appended to and reopened. Reopening it finds the same log end offset and
 //! changes nothing.
 
-use crate::files::{as_dyn_disk, write};
+use crate::files::{as_dyn_disk, write_file};
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use crate::records::fix_length_and_crc;
-use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, parse_file_name};
+use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, RecoveryStats, parse_file_name};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ const MAX_EDITS: usize = 12;
 /// The maximum number of bytes that an edit inserts.
 const MAX_INSERTED_BYTES: usize = 300;
 /// The partition directory.
-const DIR: &str = "/d/t-0";
+const PARTITION_DIR: &str = "/d/t-0";
 /// The partitions, and the index interval that each was written with.
 pub(crate) const PARTITIONS: [(&str, u64); 6] = [
     ("codecs-0", 100),
@@ -33,12 +33,12 @@ pub(crate) const PARTITIONS: [(&str, u64); 6] = [
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-fn partitions() -> &'static [Files] {
-    static READ: OnceLock<Vec<Files>> = OnceLock::new();
-    READ.get_or_init(|| PARTITIONS.iter().map(|(name, _)| read(name)).collect())
+fn cached_partition_files() -> &'static [Files] {
+    static PARTITION_FILES: OnceLock<Vec<Files>> = OnceLock::new();
+    PARTITION_FILES.get_or_init(|| PARTITIONS.iter().map(|(name, _)| read_golden_partition(name)).collect())
 }
 
-fn read(partition: &str) -> Files {
+fn read_golden_partition(partition: &str) -> Files {
     let golden =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/partition-log/tests/golden/data").join(partition);
     let entries = std::fs::read_dir(&golden).expect("Kafka's partitions should be checked in");
@@ -52,13 +52,13 @@ fn read(partition: &str) -> Files {
 
 /// Fuzzes log recovery. The first bytes of the input select the partition, the recovery point, the log start offset and
 /// whether the shutdown was clean. The remaining bytes describe edits to the partition's files.
-pub fn recovery(data: &[u8]) {
+pub fn fuzz_recovery(data: &[u8]) {
     let mut take = FuzzInput(data);
     let choice = usize::from(take.read_u8()) % PARTITIONS.len();
     let (name, index_interval_bytes) = PARTITIONS[choice];
     let (flags, recovery_point, log_start) =
         (take.read_u8(), Offset(take.read_u16() as i64), Offset(take.read_u16() as i64));
-    let mut files = partitions()[choice].clone();
+    let mut files = cached_partition_files()[choice].clone();
     for _ in 0..MAX_EDITS {
         if take.is_empty() {
             break;
@@ -66,10 +66,10 @@ pub fn recovery(data: &[u8]) {
         apply_edit(&mut files, &mut take);
     }
     let disk = FaultyMemDisk::new(1);
-    files.iter().for_each(|(file, bytes)| write(&disk, &Path::new(DIR).join(file), bytes));
+    files.iter().for_each(|(file, bytes)| write_file(&disk, &Path::new(PARTITION_DIR).join(file), bytes));
     let options = LogOptions {
-        partition_dir: Path::new(DIR).into(),
-        config: LogConfig { index_interval_bytes, compact: name == "compacted-0", ..LogConfig::default() }.into(),
+        partition_dir: Path::new(PARTITION_DIR).into(),
+        config: LogConfig { index_interval_bytes, is_compacted: name == "compacted-0", ..LogConfig::default() }.into(),
         recovery_point: if flags & 2 == 0 { Offset(0) } else { recovery_point },
         log_start: if flags & 4 == 0 { Offset(0) } else { log_start },
         first_dirty_offset: if flags & 8 == 0 { Offset(0) } else { recovery_point },
@@ -79,18 +79,24 @@ pub fn recovery(data: &[u8]) {
     // Timestamp lookups stream compressed batches, holding at most one LZ4 or Snappy block.
     with_heap_limit(size, (6 << 20) + 64 * size, || {
         let Ok((mut log, recovery)) = open(&disk, &options) else { return };
-        check(&disk, &mut log, &options, &recovery, size);
+        check_recovered_log(&disk, &mut log, &options, &recovery, size);
         check_second_recovery(&disk, &options, &log);
         append_reopen_truncate(&disk, &options, log);
     });
 }
 
-fn open(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, Recovery), LogError> {
+fn open(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, RecoveryStats), LogError> {
     Log::open(as_dyn_disk(disk), options.clone())
 }
 
 /// Reads the log from start to end, with the number of reads bounded by the possible number of batches.
-fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &Recovery, size: usize) {
+fn check_recovered_log(
+    disk: &FaultyMemDisk,
+    log: &mut Log,
+    options: &LogOptions,
+    recovery: &RecoveryStats,
+    size: usize,
+) {
     assert!(log.log_start() <= log.log_end(), "{} after {}", log.log_start(), log.log_end());
     assert!(log.recovery_point() <= log.log_end(), "{} after {}", log.recovery_point(), log.log_end());
     assert!(recovery.truncated_bytes <= size as u64);
@@ -125,7 +131,7 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
         );
         // Reads may stop before the log end offset in a compacted log: compaction may have removed the last records of
         // the second-to-last segment, and truncation may have removed the records of the last segment.
-        let was_compacted = options.config.compact || log.log_end() <= options.first_dirty_offset;
+        let was_compacted = options.config.is_compacted || log.log_end() <= options.first_dirty_offset;
         let is_gap = was_compacted || at == log.log_start();
         assert!(at >= log.log_end() || is_gap, "reads stop at offset {at}, but the log ends at {}", log.log_end());
     }
@@ -133,15 +139,15 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
         drop(log.offset_for_timestamp(Timestamp(time)));
     }
     drop(log.max_timestamp());
-    drop(log.aborted(log.log_start(), log.log_end()));
+    drop(log.aborted_transactions(log.log_start(), log.log_end()));
 }
 
 /// Returns the last offset of a batch in the segment files that ends at or after `at`, if any.
 fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
-    let names = disk.names(Path::new(DIR)).expect("the in-memory disk should not fail");
+    let names = disk.list_names(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail");
     let logs = names.iter().filter(|(name, _)| matches!(parse_file_name(name), Some((_, "log"))));
-    let contents =
-        logs.map(|(name, _)| disk.read(&Path::new(DIR).join(name)).expect("the in-memory disk should not fail"));
+    let contents = logs
+        .map(|(name, _)| disk.read(&Path::new(PARTITION_DIR).join(name)).expect("the in-memory disk should not fail"));
     contents.flatten().find_map(|bytes| {
         let lasts = Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.header.last_offset());
         lasts.max().filter(|last| *last >= at)
@@ -172,7 +178,7 @@ fn append_reopen_truncate(disk: &FaultyMemDisk, options: &LogOptions, mut log: L
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: Timestamp(1_700_000_000_000), key: Some(b"k"), value: None, headers: &[] });
     let bytes = builder.build();
-    let batch = ValidBatch::internal(&bytes).expect("the built batch should be valid");
+    let batch = ValidBatch::from_internal_batch(&bytes).expect("the built batch should be valid");
     let now = Timestamp(1_700_000_000_000);
     let end = log.log_end();
     if log.append(now, &batch, LeaderEpoch(i32::MAX - 1)).is_err() {

@@ -1,6 +1,6 @@
 //! Structure-aware fuzzing of a node: sends well-formed requests of every API, with some fields set to extreme
 //! (boundary or oversized) values.
-//! A node is formatted at random feature levels and receives [`REQUESTS`] requests on its broker and controller
+//! A node is formatted at random feature levels and receives [`REQUESTS_PER_INPUT`] requests on its broker and controller
 //! listeners. It is restarted between requests and at the end. No request may stop the node, prevent it from
 //! restarting, or break its metrics page. Requests are generated from `wire-protocol/rpc.txt`, so a new API or field is
 //! covered without a change here.
@@ -11,7 +11,7 @@ mod wire;
 
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
-use crate::node::{CLUSTER_ID, DIR, DIRECTORY_ID, InputClock, environment, format};
+use crate::node::{CLUSTER_ID, DIRECTORY_ID, InputClock, LOG_DIR, environment, format_storage};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::{OutgoingResponse, Reply};
@@ -30,7 +30,7 @@ use values::{FieldValueGenerator, LearnedValues};
 use wire::Format;
 
 /// The number of random requests for each input.
-pub const REQUESTS: usize = 100;
+pub const REQUESTS_PER_INPUT: usize = 100;
 /// The memory that the requests of one input may make the node use.
 const NODE_BYTES: usize = 512 << 20;
 const SECOND_LOG_DIR: &str = "/e";
@@ -58,7 +58,7 @@ const API_SEQUENCES: [&str; 9] = [
 /// Fuzzes a node with generated requests. The first four bytes of the input are the random seed for the node, and each
 /// further four bytes are the seed for one request. If the first byte is even, each request's seed also depends on the
 /// whole input, so that any mutation changes all requests.
-pub fn requests(data: &[u8]) {
+pub fn fuzz_requests(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
@@ -67,17 +67,17 @@ pub fn requests(data: &[u8]) {
     };
     let salt = if data.first().is_none_or(|byte| byte % 2 == 0) { hash(1, data) } else { 0 };
     let mut take = FuzzInput(data);
-    let mut seed = |number: usize| SeededRng::new(hash(salt ^ number as u64, take.bytes(4)));
+    let mut seed = |number: usize| SeededRng::new(hash(salt ^ number as u64, take.read_bytes(4)));
     std::sync::LazyLock::force(&MESSAGES);
     with_heap_limit(data.len(), NODE_BYTES, || {
-        let mut rng = seed(REQUESTS);
+        let mut rng = seed(REQUESTS_PER_INPUT);
         let mut run = FuzzRun::format(&runtime, &mut rng);
         let mut theme = API_SEQUENCES[rng.below(API_SEQUENCES.len() as u64) as usize].split(' ').cycle();
         let mut node = run.start();
         for name in SETUP_REQUESTS.split(' ') {
             run.send(&mut node, choose_api(name, &mut rng), None, SeededRng::new(rng.next_u64()));
         }
-        for number in 0..REQUESTS {
+        for number in 0..REQUESTS_PER_INPUT {
             let mut rng = seed(number);
             let part = if rng.below(6) == 0 { None } else { theme.nth(usize::from(rng.below(6) == 0)) };
             let api = choose_api(part.unwrap_or_default(), &mut rng);
@@ -87,7 +87,7 @@ pub fn requests(data: &[u8]) {
             let restart = rng.below(100);
             run.send(&mut node, api, Some(rarity), rng);
             run.advance_time(&mut node, pause_ms);
-            if restart < 2 || number == REQUESTS - 1 {
+            if restart < 2 || number == REQUESTS_PER_INPUT - 1 {
                 node = run.restart(node, restart % 2 == 0);
             }
         }
@@ -115,11 +115,11 @@ struct FuzzRun<'a> {
     start_count: u64,
 }
 
-type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
+type PendingResponse = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A running node. Fields drop in order, so the node is dropped last.
 struct Node {
-    pending_requests: Vec<(ApiKey, i16, Pending)>,
+    pending_requests: Vec<(ApiKey, i16, PendingResponse)>,
     /// Connections to the broker listener and the controller listener.
     connections: [SteppedConnection; 2],
     _lag_sampler: tokio::sync::oneshot::Sender<()>,
@@ -137,7 +137,7 @@ impl<'a> FuzzRun<'a> {
             levels.extend((level > 0).then(|| raft_runtime::feature_level(name, level)));
         }
         let disk = FaultyMemDisk::new(rng.next_u64());
-        format(&disk, &levels);
+        format_storage(&disk, &levels);
         if version.has_directories() {
             let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(666)) };
             partition_log::Disk::create_dir(&disk, Path::new(SECOND_LOG_DIR))
@@ -159,8 +159,10 @@ impl<'a> FuzzRun<'a> {
 
     fn config(&self) -> NodeConfig {
         let mut properties = Properties::parse(include_str!("requests/node.properties"));
-        properties
-            .set("log.dirs", if self.has_second_dir { format!("{DIR},{SECOND_LOG_DIR}") } else { DIR.to_owned() });
+        properties.set(
+            "log.dirs",
+            if self.has_second_dir { format!("{LOG_DIR},{SECOND_LOG_DIR}") } else { LOG_DIR.to_owned() },
+        );
         if self.has_authorizer {
             properties.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         }
@@ -185,7 +187,7 @@ impl<'a> FuzzRun<'a> {
 
     /// Scrapes the metrics, then kills the node or cuts its power, and starts it again.
     fn restart(&mut self, mut node: Node, loses_power: bool) -> Node {
-        let mut scrape = Box::pin(node.stepped_node.scrape());
+        let mut scrape = Box::pin(node.stepped_node.scrape_metrics());
         let is_scraped = (0..100).any(|_| {
             let is_ready =
                 node.connections[0].poll(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
@@ -211,7 +213,8 @@ impl<'a> FuzzRun<'a> {
         let message = &MESSAGES[&*format!("{}Request", api.name())];
         let mut frame = [&api.code().to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], b"\0\x01c"].concat();
         frame.extend(message.flexible.contains(&version).then_some(0));
-        let (image, quorum_epoch) = (node.stepped_node.metadata(), i64::from(node.stepped_node.quorum().epoch.0));
+        let (image, quorum_epoch) =
+            (node.stepped_node.metadata(), i64::from(node.stepped_node.quorum_status().epoch.0));
         let (learned_values, now, choices) = (&mut self.learned_values, self.clock.wall(), Default::default());
         let mut values = FieldValueGenerator {
             rng,
@@ -229,7 +232,7 @@ impl<'a> FuzzRun<'a> {
                 assert!(!reason.contains("failed to decode"), "the generated request should be well-formed: {reason}");
                 node.connections[listener] = connect(&mut node.stepped_node, [BROKER_PORT, CONTROLLER_PORT][listener]);
             }
-            reply => node.pending_requests.push((api, version, Box::pin(crate::node::response(reply)))),
+            reply => node.pending_requests.push((api, version, Box::pin(crate::node::await_response(reply)))),
         }
         self.advance_time(node, 0);
     }
@@ -257,7 +260,7 @@ impl<'a> FuzzRun<'a> {
             (0..node.stepped_node.log_dirs()).for_each(|dir| _ = node.stepped_node.compact_one_log(dir));
             node.stepped_node.move_replicas();
         }
-        assert_eq!(node.stepped_node.failed(), None, "a request should not be able to stop the node");
+        assert_eq!(node.stepped_node.failure_reason(), None, "a request should not be able to stop the node");
     }
 }
 

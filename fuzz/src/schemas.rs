@@ -20,7 +20,7 @@ fn parse(kind: u8, text: &str) -> Option<Schema> {
 
 /// Fuzzes a schema's text, preceded by a byte that selects its format. The stored text must parse to an equivalent,
 /// backward-compatible schema.
-pub fn schema(data: &[u8]) {
+pub fn fuzz_schema(data: &[u8]) {
     let mut take = FuzzInput(data);
     let kind = take.read_u8();
     let Ok(text) = std::str::from_utf8(take.0) else { return };
@@ -56,7 +56,7 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
 });
 
 /// Fuzzes data for one of a few schemas. A decoded value must round-trip.
-pub fn schema_data(data: &[u8]) {
+pub fn fuzz_schema_data(data: &[u8]) {
     let mut take = FuzzInput(data);
     let schema = &SCHEMAS[usize::from(take.read_u8()) % SCHEMAS.len()];
     let bytes = take.0;
@@ -72,7 +72,7 @@ pub fn schema_data(data: &[u8]) {
 
 /// Fuzzes the Schema Registry. The input is `_schemas` records as alternating length-prefixed keys and values, followed
 /// by a request.
-pub fn registry(data: &[u8]) {
+pub fn fuzz_registry(data: &[u8]) {
     let mut take = FuzzInput(data);
     let mut state = State::default();
     for _ in 0..take.read_u8() {

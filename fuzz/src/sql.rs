@@ -14,7 +14,7 @@ const STACK_BYTES: usize = 8 << 20;
 
 /// Fuzzes a script in the streaming SQL dialect. The declaration of each source that the script creates must parse
 /// again, because the catalog is stored as these declarations and restored from them.
-pub fn sql(data: &[u8]) {
+pub fn fuzz_sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);
     with_heap_limit(data.len(), MEMORY_PER_INPUT_BYTE * data.len(), || {
@@ -38,7 +38,7 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     Catalog::new(vec![Relation { name: "rides".to_owned(), columns, keys: 1, view: None }], "thalweg", "15")
 });
 
-fn connection() -> Connection {
+fn ready_connection() -> Connection {
     let progress = Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
     let Ok(HandshakeStep::Ready(connection)) = progress else {
         panic!("the handshake should not require authentication")
@@ -47,7 +47,7 @@ fn connection() -> Connection {
 }
 
 /// Fuzzes a query in the Postgres dialect. It is compiled and run, and its rows are serialized as text and as binary.
-pub fn postgres_sql(data: &[u8]) {
+pub fn fuzz_postgres_sql(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let run = || {
         drop(Query::infer_parameter_types(text, &[PgType(0), PgType::INT4], &CATALOG));
@@ -57,7 +57,7 @@ pub fn postgres_sql(data: &[u8]) {
         let Ok(rows) = query.run(&CATALOG, vec![rides; query.scans().len()]) else { return };
         let columns: Vec<Column> = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
         for format in [pgwire::CopyFormat::Text, pgwire::CopyFormat::Binary] {
-            connection().send_copy_out(&columns, &rows, format);
+            ready_connection().send_copy_out(&columns, &rows, format);
         }
     };
     LazyLock::force(&CATALOG);
@@ -70,17 +70,17 @@ pub fn postgres_sql(data: &[u8]) {
 }
 
 /// Fuzzes the messages of an authenticated Postgres client. Every statement returns the same two rows.
-pub fn postgres_session(data: &[u8]) {
-    let (mut connection, columns) = (connection(), [Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+pub fn fuzz_postgres_session(data: &[u8]) {
+    let (mut connection, columns) = (ready_connection(), [Column { name: "n".to_owned(), ty: PgType::INT4 }]);
     with_heap_limit(data.len(), 64 << 20, || {
         connection.receive(data);
         while let Ok(Some(demand)) = connection.next_request() {
             match &demand {
                 FrontendRequest::DescribeParameters(_, kinds) => drop(connection.describe_parameters(kinds)),
-                FrontendRequest::Describe(_) => connection.columns(&columns),
+                FrontendRequest::Describe(_) => connection.send_row_description(&columns),
                 FrontendRequest::SimpleQuery(_) | FrontendRequest::Execute(_) => {
-                    (1..=2).for_each(|number| _ = connection.row(&[Datum::Int(number)], &columns));
-                    connection.complete("SELECT 2");
+                    (1..=2).for_each(|number| _ = connection.buffer_row(&[Datum::Int(number)], &columns));
+                    connection.send_command_complete("SELECT 2");
                 }
             }
             connection.output().clear();

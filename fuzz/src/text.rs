@@ -5,7 +5,7 @@ use config::{NodeConfig, Properties, validate_topic};
 use telemetry::read_points;
 
 /// Fuzzes a properties file, both as a node configuration and as topic configs.
-pub fn properties(data: &[u8]) {
+pub fn fuzz_properties(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let parsed = with_heap_limit(data.len(), 64 * data.len(), || Properties::parse(&text));
     for (key, value) in parsed.iter() {
@@ -19,7 +19,7 @@ pub fn properties(data: &[u8]) {
 
 /// Fuzzes the parser for metrics that a client pushes. The parser may hold the labels of only one data point in memory
 /// at a time.
-pub fn client_metrics(data: &[u8]) {
+pub fn fuzz_client_metrics(data: &[u8]) {
     let mut labels = 0;
     let read = with_heap_limit(data.len(), 0, || read_points(data, |point| labels += point.labels.len()));
     assert!(labels <= data.len(), "{labels} labels in {} bytes, {read:?}", data.len());

@@ -3,12 +3,12 @@
 //! Replay must either apply or reject the file, and a second replay must change nothing. Afterward, each segment must
 //! contain only bytes that were once written to it, unless the fuzzer recomputed a checksum to hide an edit.
 
-use crate::files::{as_dyn_disk, write};
+use crate::files::{as_dyn_disk, write_file};
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PendingLogSync, STALE_WAL_FILE, WRITE_AHEAD_FILE, WriteAheadLog,
-    commit, parse_file_name, replay,
+    commit_pending_syncs, parse_file_name, replay,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch, crc32c};
 use std::collections::BTreeMap;
@@ -16,19 +16,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
-const ROOT: &str = "/d";
+const LOG_DIR: &str = "/d";
 /// The number of partition logs. It is high enough that a group commit uses the write-ahead file instead of syncing
 /// each log individually.
-const LOGS: usize = 4;
+const LOG_COUNT: usize = 4;
 /// The number of group commits written to the write-ahead file. The file's space is reclaimed twice during these
 /// commits, so both of its areas contain blocks from several generations.
-const GROUP_COMMITS: usize = 9;
+const GROUP_COMMIT_COUNT: usize = 9;
 const WAL_AREA_BYTES: u64 = 128 << 10;
 const MAX_EDITS: usize = 8;
 /// The maximum number of bytes that an edit overwrites.
 const MAX_OVERWRITTEN_BYTES: usize = 64;
 /// The alignment of blocks and control slots, in bytes.
-const ALIGN: usize = 4_096;
+const ALIGNMENT_BYTES: usize = 4_096;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -46,7 +46,7 @@ fn cached_snapshots() -> &'static LogDirSnapshots {
 
 fn build_snapshots() -> LogDirSnapshots {
     let disk = FaultyMemDisk::new(1);
-    let root = Path::new(ROOT);
+    let root = Path::new(LOG_DIR);
     disk.create_dir(root).expect("the in-memory disk should not fail");
     let mut rng = SeededRng::new(7);
     let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, WAL_AREA_BYTES));
@@ -68,18 +68,18 @@ fn build_snapshots() -> LogDirSnapshots {
         log.attach_wal(Arc::clone(&write_ahead), id);
         log
     };
-    let mut logs: Vec<Log> = (0..LOGS).map(open).collect();
+    let mut logs: Vec<Log> = (0..LOG_COUNT).map(open).collect();
     let mut before_truncation = Files::new();
-    for round in 0..GROUP_COMMITS {
+    for round in 0..GROUP_COMMIT_COUNT {
         logs.iter_mut().for_each(|log| append(log, round));
-        if round == GROUP_COMMITS - 2 {
+        if round == GROUP_COMMIT_COUNT - 2 {
             before_truncation = read_all_files(&disk);
             let truncate_at = Offset(logs[0].log_end().0 - 2);
             logs[0].truncate_to(truncate_at).expect("the in-memory disk should not fail");
         }
         let tickets: Vec<PendingLogSync> =
             logs.iter_mut().filter_map(|log| log.prepare_sync().expect("the in-memory disk should not fail")).collect();
-        commit(&disk, root, Some(&write_ahead), &tickets).expect("the in-memory disk should not fail");
+        commit_pending_syncs(&disk, root, Some(&write_ahead), &tickets).expect("the in-memory disk should not fail");
         if round % 4 == 3 {
             write_ahead.retire_area().expect("the in-memory disk should not fail");
         }
@@ -92,16 +92,17 @@ fn append(log: &mut Log, round: usize) {
     let value = [round as u8; 150];
     builder.append(&NewRecord { timestamp: Timestamp(1_000), value: Some(&value), ..NewRecord::default() });
     let bytes = builder.build();
-    let batch = ValidBatch::internal(&bytes).expect("the built batch should be valid");
+    let batch = ValidBatch::from_internal_batch(&bytes).expect("the built batch should be valid");
     log.append(Timestamp(1_000), &batch, LeaderEpoch(0)).expect("the in-memory disk should not fail");
 }
 
 /// Returns all files under the log directory.
 fn read_all_files(disk: &FaultyMemDisk) -> Files {
     let mut files = Files::new();
-    for (name, is_dir) in disk.names(Path::new(ROOT)).expect("the in-memory disk should not fail") {
-        let path = Path::new(ROOT).join(name);
-        let inner = if is_dir { disk.names(&path).expect("the in-memory disk should not fail") } else { Vec::new() };
+    for (name, is_dir) in disk.list_names(Path::new(LOG_DIR)).expect("the in-memory disk should not fail") {
+        let path = Path::new(LOG_DIR).join(name);
+        let inner =
+            if is_dir { disk.list_names(&path).expect("the in-memory disk should not fail") } else { Vec::new() };
         let paths = inner.into_iter().map(|(name, _)| path.join(name)).chain((!is_dir).then(|| path.clone()));
         for file in paths {
             let bytes =
@@ -118,7 +119,7 @@ fn is_segment(path: &Path) -> bool {
 }
 
 /// Fuzzes write-ahead log replay. Each edit in the input gives an operation, a file and a position.
-pub fn write_ahead(data: &[u8]) {
+pub fn fuzz_write_ahead(data: &[u8]) {
     let mut take = FuzzInput(data);
     let mut files = cached_snapshots().at_power_loss.clone();
     let mut crc_fixed = false;
@@ -129,9 +130,9 @@ pub fn write_ahead(data: &[u8]) {
         crc_fixed |= apply_edit(&mut files, &mut take);
     }
     let disk = FaultyMemDisk::new(1);
-    files.iter().for_each(|(path, bytes)| write(&disk, path, bytes));
+    files.iter().for_each(|(path, bytes)| write_file(&disk, path, bytes));
     let size: usize = files.values().map(Vec::len).sum();
-    let replayed = with_heap_limit(size, 8 * size, || replay(&disk, Path::new(ROOT)));
+    let replayed = with_heap_limit(size, 8 * size, || replay(&disk, Path::new(LOG_DIR)));
     let after = read_all_files(&disk);
     let Ok(replayed) = replayed else {
         assert_eq!(
@@ -142,7 +143,7 @@ pub fn write_ahead(data: &[u8]) {
         return;
     };
     assert!(!after.contains_key(&wal_path()), "a replayed write-ahead file should be removed");
-    let is_marked_stale = after.contains_key(&Path::new(ROOT).join(STALE_WAL_FILE));
+    let is_marked_stale = after.contains_key(&Path::new(LOG_DIR).join(STALE_WAL_FILE));
     assert_eq!(
         is_marked_stale,
         !replayed.skipped_segments.is_empty(),
@@ -156,14 +157,14 @@ pub fn write_ahead(data: &[u8]) {
     // Simulate a crash after replay but before the write-ahead file was removed. Its contents are already applied, so a
     // second replay must change nothing.
     if !is_marked_stale && let Some(bytes) = files.get(&wal_path()) {
-        write(&disk, &wal_path(), bytes);
-        replay(&disk, Path::new(ROOT)).expect("a second replay should succeed");
+        write_file(&disk, &wal_path(), bytes);
+        replay(&disk, Path::new(LOG_DIR)).expect("a second replay should succeed");
         assert_eq!(read_all_files(&disk), after, "the second replay changed the files");
     }
 }
 
 fn wal_path() -> PathBuf {
-    Path::new(ROOT).join(WRITE_AHEAD_FILE)
+    Path::new(LOG_DIR).join(WRITE_AHEAD_FILE)
 }
 
 /// Asserts that replay put no foreign bytes into a segment: each byte must match the segment before replay or an
@@ -202,14 +203,14 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
     }
     let Some(bytes) = files.get_mut(&wal_path()) else { return false };
     // Most of the write-ahead file is zeros, so aim the edit near the start of a block or control slot.
-    let start = which % (bytes.len() / ALIGN).max(1) * ALIGN;
-    let at = (start + at % ALIGN).min(bytes.len());
+    let start = which % (bytes.len() / ALIGNMENT_BYTES).max(1) * ALIGNMENT_BYTES;
+    let at = (start + at % ALIGNMENT_BYTES).min(bytes.len());
     match op % 8 {
         4 => bytes.truncate(at),
         5 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (op >> 5)),
         6 => {
             let count = MAX_OVERWRITTEN_BYTES.min(usize::from(take.read_u8()));
-            let new = take.bytes(count);
+            let new = take.read_bytes(count);
             bytes.iter_mut().skip(at).zip(new).for_each(|(byte, new)| *byte = *new);
         }
         _ => return fix_checksum(&mut bytes[start..]),

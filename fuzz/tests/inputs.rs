@@ -4,7 +4,7 @@
 //!
 //! `cargo xtask test fuzz [NAME..]` runs the targets whose names contain one of the words.
 
-use fuzz::{TARGETS, mutate, target};
+use fuzz::{TARGETS, find_target, mutate};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -105,7 +105,7 @@ fn run_in_subprocess(name: &str) -> Result<(), String> {
 
 /// Runs a target. Writes the current input number to `progress`, so that the parent can report it after a crash.
 fn run_target(name: &str, progress: &Path) {
-    let target = target(name).expect("the target should exist");
+    let target = find_target(name).expect("the target should exist");
     let seeds = read_seeds(name);
     let progress = std::fs::File::create(progress).expect("the progress file should be created");
     let default = SLOW_TARGETS

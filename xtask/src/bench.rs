@@ -32,7 +32,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 /// Compares the cost per request with its recorded baseline. Call after [`suite::build`].
 pub(crate) fn check_regressions(steps: &Steps<'_>) {
     let command = command(steps.root, TEST_PROFILE, TEST_PROFILE);
-    steps.test("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
+    steps.run_tests("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
 }
 
 /// Returns the command that runs the load generator built with `load_profile` against the node built with

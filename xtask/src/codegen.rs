@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The directory of the generated protocol files, relative to the workspace root.
-const PROTOCOL: &str = "crates/common/protocol/src";
-const CODECS: &str = "crates/testing/codec-table/src/table.rs";
+const PROTOCOL_SRC_DIR: &str = "crates/common/protocol/src";
+const CODEC_TABLE_PATH: &str = "crates/testing/codec-table/src/table.rs";
 /// The directory where generated code is formatted before comparison, relative to the workspace root.
 const SCRATCH_DIR: &str = "target/codegen";
 
@@ -30,16 +30,16 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
         let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         messages.extend(parse::parse(&text).map_err(|reason| format!("wire-protocol/{file}: {reason}"))?);
     }
-    let protocol = Path::new(PROTOCOL);
+    let protocol = Path::new(PROTOCOL_SRC_DIR);
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
     for message in &messages {
         let name = format!("messages/{}.rs", names::to_snake_case(&message.name));
-        files.insert(protocol.join(name), emit::message(message, &messages));
+        files.insert(protocol.join(name), emit::emit_message(message, &messages));
     }
     files.insert(protocol.join("messages.rs"), tables::module_list(&messages));
     files.insert(protocol.join("api_key.rs"), tables::api_keys(&messages));
     files.insert(protocol.join("metadata_record.rs"), tables::metadata_records(&messages));
-    files.insert(CODECS.into(), tables::codecs(&messages));
+    files.insert(CODEC_TABLE_PATH.into(), tables::emit_codec_table(&messages));
     let mut stale = Vec::new();
     for (name, formatted) in rustfmt(root, &files)? {
         let path = root.join(&name);

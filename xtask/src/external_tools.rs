@@ -9,13 +9,13 @@ use conformance::external_tools;
 const NODE_SCRIPT: &str = "peer.mjs";
 
 /// A package manager's name and the function that downloads its packages.
-type Fetch = (&'static str, fn() -> Result<(), TestError>);
+type Download = (&'static str, fn() -> Result<(), TestError>);
 
-const DOWNLOADS: [Fetch; 5] = [
+const DOWNLOADS: [Download; 5] = [
     ("apt-get", fetch_debian_packages),
-    ("maven", java),
+    ("maven", fetch_maven_jars),
     ("pip", fetch_python_packages),
-    ("npm", node),
+    ("npm", fetch_npm_packages),
     ("go", fetch_go_modules),
 ];
 
@@ -33,28 +33,28 @@ pub(crate) fn run() {
 }
 
 fn fetch_debian_packages() -> Result<(), TestError> {
-    external_tools::kcat()?;
-    external_tools::prometheus()?;
+    external_tools::kcat_binary()?;
+    external_tools::prometheus_dir()?;
     external_tools::ensure_network_tools()?;
     external_tools::debian_binary("strace", "--version")?;
     external_tools::debian_binary("chromium", "--version")?;
     external_tools::debian_binary("valgrind", "--version").map(drop)
 }
 
-fn java() -> Result<(), TestError> {
+fn fetch_maven_jars() -> Result<(), TestError> {
     external_tools::java_peer(&external_tools::kafka_jars()?)?;
     external_tools::java_schemas().map(drop)
 }
 
 fn fetch_python_packages() -> Result<(), TestError> {
-    external_tools::moto()?;
-    external_tools::python().map(drop)
+    external_tools::python_with_moto()?;
+    external_tools::python_with_clients().map(drop)
 }
 
-fn node() -> Result<(), TestError> {
+fn fetch_npm_packages() -> Result<(), TestError> {
     external_tools::node_script(NODE_SCRIPT)?;
     external_tools::node_schemas()?;
-    external_tools::azurite()?;
+    external_tools::azurite_script()?;
     external_tools::browser_script("console.mjs").map(drop)
 }
 

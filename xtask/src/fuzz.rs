@@ -10,7 +10,7 @@ use crate::process;
 use std::path::{Path, PathBuf};
 
 /// The default run time per target, in seconds. `--seconds` overrides it.
-const SECONDS: u32 = 60;
+const DEFAULT_SECONDS_PER_TARGET: u32 = 60;
 /// The number of targets that run concurrently.
 const PARALLEL_TARGETS: usize = 2;
 /// The separate directory for fuzz builds and corpora.
@@ -23,7 +23,7 @@ const STACK_KIB: u32 = 1024;
 
 /// The rustc flags that cargo-fuzz would use without a sanitizer. They instrument the code to count control flow edges
 /// and trace comparison operands.
-const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
+const COVERAGE_RUSTFLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing";
 
@@ -39,7 +39,7 @@ struct TargetResult {
 
 /// Runs the targets named in `args`.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let (mut names, mut seconds, mut rest) = (Vec::new(), SECONDS, args.iter());
+    let (mut names, mut seconds, mut rest) = (Vec::new(), DEFAULT_SECONDS_PER_TARGET, args.iter());
     while let Some(arg) = rest.next() {
         match arg.as_str() {
             "--seconds" => {
@@ -56,7 +56,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 
 /// Builds and runs the named targets, or all by default, and prints a line for each.
 fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<TargetResult>, String> {
-    let all = list(root)?;
+    let all = list_targets(root)?;
     if let Some(unknown) = names.iter().find(|name| !all.contains(name)) {
         return Err(format!("there is no fuzz target `{unknown}`: {}", all.join(", ")));
     }
@@ -67,7 +67,7 @@ fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Target
     }
     let mut outcomes = Vec::new();
     for pair in chosen.chunks(PARALLEL_TARGETS) {
-        let started: Vec<_> = pair.iter().map(|target| start(root, &binary, target, seconds)).collect();
+        let started: Vec<_> = pair.iter().map(|target| start_target(root, &binary, target, seconds)).collect();
         for (target, child) in pair.iter().zip(started) {
             let outcome = finish_target(target, child?)?;
             println!("fuzz {}: {} executions{}", outcome.target, outcome.executions, outcome.failure_summary());
@@ -83,7 +83,7 @@ impl TargetResult {
     }
 }
 
-fn list(root: &Path) -> Result<Vec<String>, String> {
+fn list_targets(root: &Path) -> Result<Vec<String>, String> {
     let dir = root.join("fuzz/seeds");
     let entries = std::fs::read_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let stem = |entry: std::fs::DirEntry| Some(entry.path().file_stem()?.to_str()?.to_owned());
@@ -92,24 +92,24 @@ fn list(root: &Path) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-const LOCK: &str = "fuzz/fuzz_targets/Cargo.lock";
+const LOCK_FILE_PATH: &str = "fuzz/fuzz_targets/Cargo.lock";
 
 /// Copies the root lock file, so that the same dependency versions are fuzzed.
-fn lock(root: &Path) -> Result<(), String> {
-    let copied = std::fs::copy(root.join("Cargo.lock"), root.join(LOCK));
-    copied.map(|_| ()).map_err(|error| format!("{LOCK}: {error}"))
+fn copy_lock_file(root: &Path) -> Result<(), String> {
+    let copied = std::fs::copy(root.join("Cargo.lock"), root.join(LOCK_FILE_PATH));
+    copied.map(|_| ()).map_err(|error| format!("{LOCK_FILE_PATH}: {error}"))
 }
 
 /// Builds the libFuzzer binary and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
-    lock(root)?;
+    copy_lock_file(root)?;
     let host = process::output(root, &["rustc", "--version", "--verbose"])?;
     let host =
         host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc did not print its host triple")?;
     // Pass `--target` so that Cargo does not apply the coverage flags to build scripts, which do not link libFuzzer.
     let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
     let command = [&manifest[..], &["--target-dir", FUZZ_DIR, "--target", host]].concat();
-    process::run_with_env(root, &command, &[("RUSTFLAGS", FLAGS)])?;
+    process::run_with_env(root, &command, &[("RUSTFLAGS", COVERAGE_RUSTFLAGS)])?;
     Ok(root.join(FUZZ_DIR).join(host).join("release/guided"))
 }
 
@@ -133,7 +133,7 @@ fn decode_hex(line: &str) -> Option<Vec<u8>> {
     (0..line.len()).step_by(2).map(pair).collect()
 }
 
-fn start(root: &Path, binary: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
+fn start_target(root: &Path, binary: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
     let (corpus, found) = (root.join(FUZZ_DIR).join("corpus").join(target), root.join(FUZZ_DIR).join("found"));
     // Use the shell to limit the stack of the main thread, on which libFuzzer runs the target.
     let script = format!("ulimit -S -s {STACK_KIB} && exec \"$@\"");

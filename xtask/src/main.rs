@@ -26,24 +26,24 @@ fn main() -> ExitCode {
     let task = args.next().unwrap_or_default();
     let rest: Vec<String> = args.collect();
     let done = match task.as_str() {
-        "codegen" => codegen::run(&root(), rest.iter().any(|arg| arg == "--check")),
-        "book" => book::run(&root()),
-        "libraries" => libraries::check(&steps::Steps::new(&root())),
-        "tidy" => tidy::run(&root(), &rest),
-        "test" if repeat::is_requested(&rest) => repeat::run(&root(), &rest),
-        "test" => suite::run(&root(), &rest),
-        "diff" => suite::diff(&root(), &rest),
-        "migration" => suite::run_migration_tests(&root()),
+        "codegen" => codegen::run(&workspace_root(), rest.iter().any(|arg| arg == "--check")),
+        "book" => book::run(&workspace_root()),
+        "libraries" => libraries::check(&steps::Steps::new(&workspace_root())),
+        "tidy" => tidy::run(&workspace_root(), &rest),
+        "test" if repeat::is_requested(&rest) => repeat::run(&workspace_root(), &rest),
+        "test" => suite::run(&workspace_root(), &rest),
+        "diff" => suite::run_diff(&workspace_root(), &rest),
+        "migration" => suite::run_migration_tests(&workspace_root()),
         "peers" => {
             external_tools::run();
             Ok(())
         }
-        "crash" => suite::run_crash(&root(), &rest),
-        "bench" => bench::run(&root(), &rest),
-        "fuzz" => fuzz::run(&root(), &rest),
-        "package" => package::run(&root(), &rest),
+        "crash" => suite::run_crash(&workspace_root(), &rest),
+        "bench" => bench::run(&workspace_root(), &rest),
+        "fuzz" => fuzz::run(&workspace_root(), &rest),
+        "package" => package::run(&workspace_root(), &rest),
         "sim" => simulate(&rest),
-        "ci" => ci::run(&root()),
+        "ci" => ci::run(&workspace_root()),
         other => Err(format!(
             "`{other}` is not a task: try codegen, book, tidy, test, libraries, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
         )),
@@ -62,11 +62,11 @@ fn simulate(args: &[String]) -> Result<(), String> {
     let mut command =
         vec!["cargo", "run", "--quiet", "--profile", suite::RELEASE_PROFILE, "--package", "thalweg-simulator", "--"];
     command.extend(args.iter().map(String::as_str));
-    process::run(&root(), &command)
+    process::run(&workspace_root(), &command)
 }
 
 /// Returns the workspace root.
-fn root() -> PathBuf {
+fn workspace_root() -> PathBuf {
     let manifest_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     manifest_dir.parent().map_or(manifest_dir.clone(), PathBuf::from)
 }

@@ -72,7 +72,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         std::fs::copy(root.join(license), built.dir.join(license)).map_err(path_error(&built.dir))?;
         std::fs::write(built.dir.join(third_party), notices::render(root, target)?).map_err(path_error(&built.dir))?;
         let archive = out.join(format!("thalweg-{}-linux-{architecture}.tar", release.version));
-        tar(root, &built.dir, &archive, &release, "0")?;
+        create_tar_archive(root, &built.dir, &archive, &release, "0")?;
         process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
         debian::build_deb(root, &out, &release, &built)?;
         all.push(built);
@@ -115,7 +115,7 @@ fn ensure_toolchain(root: &Path) -> Result<String, String> {
 }
 
 /// Creates a reproducible tar archive of a directory, with all files owned by `owner`.
-fn tar(root: &Path, dir: &Path, archive: &Path, release: &Release, owner: &str) -> Result<(), String> {
+fn create_tar_archive(root: &Path, dir: &Path, archive: &Path, release: &Release, owner: &str) -> Result<(), String> {
     let (dir, archive, time) =
         (dir.display().to_string(), archive.display().to_string(), format!("--mtime=@{}", release.time));
     let (user, group) = (format!("--owner={owner}"), format!("--group={owner}"));

@@ -19,7 +19,7 @@ pub(crate) fn command(binary: &str) -> Command {
 
 /// Runs `args[0]` with the remaining arguments, passing its output through. Fails if the command fails.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
-    let status = stream(root, args, &mut |_| {})?;
+    let status = run_streaming(root, args, &mut |_| {})?;
     if status.success() { Ok(()) } else { Err(format!("`{}` failed: {status}", args.join(" "))) }
 }
 
@@ -84,7 +84,7 @@ impl BackgroundCommand {
 
 /// Like [`run`], but also passes each line of stdout to `line` after printing it, and returns the exit status
 /// unchecked.
-pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
+pub(crate) fn run_streaming(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
     let command_line = args.join(" ");
     println!("$ {command_line}");
     let failed = |error: std::io::Error| format!("`{command_line}`: {error}");

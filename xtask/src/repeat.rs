@@ -12,7 +12,7 @@ const USAGE: &str = "usage: cargo xtask test --repeat N [--under-load] [argument
 
 /// The parsed arguments.
 #[derive(Debug, PartialEq, Eq)]
-struct Plan<'a> {
+struct RepeatOptions<'a> {
     runs: u32,
     under_load: bool,
     /// The arguments passed to each run.
@@ -29,16 +29,16 @@ pub(crate) fn is_requested(args: &[String]) -> bool {
 
 /// Executes all runs, even after failures. Fails unless every run passed.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let plan = plan(args)?;
-    let _load = plan.under_load.then(Load::start).transpose()?;
+    let plan = parse_options(args)?;
+    let _load = plan.under_load.then(CpuLoad::start).transpose()?;
     let command = [&["cargo", "xtask", "test"], &plan.tests[..]].concat();
     let mut failures = Failures::new();
     for run in 1..=plan.runs {
         println!("run {run} of {}", plan.runs);
         let known = failures.len();
         let mut has_failed = false;
-        let status = process::stream(root, &command, &mut |line| {
-            if let Some(name) = failed(line) {
+        let status = process::run_streaming(root, &command, &mut |line| {
+            if let Some(name) = parse_failed_test_name(line) {
                 record_failure(&mut failures, name, run);
                 has_failed = true;
             }
@@ -48,11 +48,11 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         }
         println!("run {run} of {}: {status}; {} new failures", plan.runs, failures.len() - known);
     }
-    close(&failures, plan.runs)
+    report_failures(&failures, plan.runs)
 }
 
-fn plan(args: &[String]) -> Result<Plan<'_>, String> {
-    let mut plan = Plan { runs: 0, under_load: false, tests: Vec::new() };
+fn parse_options(args: &[String]) -> Result<RepeatOptions<'_>, String> {
+    let mut plan = RepeatOptions { runs: 0, under_load: false, tests: Vec::new() };
     let mut args = args.iter().map(String::as_str);
     while let Some(arg) = args.next() {
         match arg {
@@ -66,7 +66,7 @@ fn plan(args: &[String]) -> Result<Plan<'_>, String> {
 
 /// Returns the name of the failed test or crashed test runner that a line of output reports, if any. The line may be
 /// prefixed with a step name.
-fn failed(line: &str) -> Option<&str> {
+fn parse_failed_test_name(line: &str) -> Option<&str> {
     if line.ends_with("counted as one failure") {
         return Some(line);
     }
@@ -81,7 +81,7 @@ fn record_failure(failures: &mut Failures, name: &str, run: u32) {
     }
 }
 
-fn close(failures: &Failures, runs: u32) -> Result<(), String> {
+fn report_failures(failures: &Failures, runs: u32) -> Result<(), String> {
     for (name, failed) in failures {
         let numbers: Vec<String> = failed.iter().map(u32::to_string).collect();
         println!("failed in {} of {runs} runs ({}): {name}", failed.len(), numbers.join(", "));
@@ -94,11 +94,11 @@ fn close(failures: &Failures, runs: u32) -> Result<(), String> {
 }
 
 /// CPU load: one busy thread per core, until this is dropped.
-struct Load(Arc<AtomicBool>);
+struct CpuLoad(Arc<AtomicBool>);
 
-impl Load {
-    fn start() -> Result<Load, String> {
-        let load = Load(Arc::default());
+impl CpuLoad {
+    fn start() -> Result<CpuLoad, String> {
+        let load = CpuLoad(Arc::default());
         let cores = std::thread::available_parallelism()
             .map_err(|error| format!("failed to get the number of cores: {error}"))?;
         for _ in 0..cores.get() {
@@ -112,7 +112,7 @@ impl Load {
     }
 }
 
-impl Drop for Load {
+impl Drop for CpuLoad {
     fn drop(&mut self) {
         self.0.store(true, Relaxed);
     }
@@ -120,40 +120,46 @@ impl Drop for Load {
 
 #[cfg(test)]
 mod tests {
-    use super::{Failures, Plan, close, failed, plan, record_failure};
+    use super::{Failures, RepeatOptions, parse_failed_test_name, parse_options, record_failure, report_failures};
 
     #[test]
     fn repeat_passes_its_remaining_arguments_to_each_test_run() {
         let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let line = args("conformance --repeat 3 kill_9 --under-load");
-        assert_eq!(plan(&line), Ok(Plan { runs: 3, under_load: true, tests: vec!["conformance", "kill_9"] }));
-        assert!(plan(&args("--repeat")).is_err());
-        assert!(plan(&args("--repeat all")).is_err());
-        assert!(plan(&args("--repeat 0")).is_err());
+        assert_eq!(
+            parse_options(&line),
+            Ok(RepeatOptions { runs: 3, under_load: true, tests: vec!["conformance", "kill_9"] })
+        );
+        assert!(parse_options(&args("--repeat")).is_err());
+        assert!(parse_options(&args("--repeat all")).is_err());
+        assert!(parse_options(&args("--repeat 0")).is_err());
     }
 
     #[test]
     fn failures_are_parsed_from_every_runner_format() {
-        assert_eq!(failed("test a::b ... FAILED"), Some("a::b"));
-        assert_eq!(failed("conformance: test kill_9 ... FAILED (3.2 s): 5 records are lost"), Some("kill_9"));
+        assert_eq!(parse_failed_test_name("test a::b ... FAILED"), Some("a::b"));
         assert_eq!(
-            failed("test crates/a/src/lib.rs - b (line 3) ... FAILED"),
+            parse_failed_test_name("conformance: test kill_9 ... FAILED (3.2 s): 5 records are lost"),
+            Some("kill_9")
+        );
+        assert_eq!(
+            parse_failed_test_name("test crates/a/src/lib.rs - b (line 3) ... FAILED"),
             Some("crates/a/src/lib.rs - b (line 3)")
         );
         let died = "`cargo test` ended with exit status: 101 and no failing test: counted as one failure";
-        assert_eq!(failed(died), Some(died));
-        assert_eq!(failed("test a::b ... ok"), None);
-        assert_eq!(failed("test result: FAILED. 3 passed; 2 failed"), None);
+        assert_eq!(parse_failed_test_name(died), Some(died));
+        assert_eq!(parse_failed_test_name("test a::b ... ok"), None);
+        assert_eq!(parse_failed_test_name("test result: FAILED. 3 passed; 2 failed"), None);
     }
 
     #[test]
     fn failure_in_any_run_fails_the_whole_task() {
         let mut failures = Failures::new();
-        assert_eq!(close(&failures, 5), Ok(()));
+        assert_eq!(report_failures(&failures, 5), Ok(()));
         record_failure(&mut failures, "a", 2);
         record_failure(&mut failures, "a", 2);
         record_failure(&mut failures, "a", 4);
         assert_eq!(failures["a"], [2, 4]);
-        assert!(close(&failures, 5).is_err());
+        assert!(report_failures(&failures, 5).is_err());
     }
 }

@@ -56,9 +56,9 @@ impl<'a> Steps<'a> {
 
     /// Runs a test command and adds its results to the totals. If the command fails without reporting a failed test,
     /// for example because of a compile error or a crash, that counts as one failure.
-    pub(crate) fn test(&self, name: &str, command: &[&str]) {
+    pub(crate) fn run_tests(&self, name: &str, command: &[&str]) {
         let mut tally = TestCounts::default();
-        match self.run_timed(name, command, &mut |line| tally.read(line)) {
+        match self.run_timed(name, command, &mut |line| tally.count_output_line(line)) {
             Ok(status) if status.success() || tally.failed > 0 => {}
             Ok(status) => tally.record_runner_failure(&format!(
                 "{name}: `{}` ended with {status} and no failing test",
@@ -107,7 +107,7 @@ impl<'a> Steps<'a> {
     /// Prints the failures, the skipped tests and the summary line. Fails unless the run succeeded.
     pub(crate) fn print_test_summary(&self) -> Result<(), String> {
         let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).close(ci)
+        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).print_summary(ci)
     }
 
     #[expect(clippy::disallowed_methods, reason = "step durations are only reported, never asserted")]
@@ -176,9 +176,9 @@ mod tests {
         let steps = Steps::new(Path::new("."));
         assert_eq!(steps.run("good", &["true"]), Ok(()));
         assert!(steps.run("bad", &["false"]).is_err());
-        steps.test("tests", &["echo", "test result: ok. 2 passed; 0 failed"]);
+        steps.run_tests("tests", &["echo", "test result: ok. 2 passed; 0 failed"]);
         assert_eq!(steps.print_test_summary(), Ok(()));
-        steps.test("died", &["false"]);
+        steps.run_tests("died", &["false"]);
         assert!(steps.print_test_summary().is_err());
     }
 

@@ -115,7 +115,7 @@ fn run_optimized_tests(steps: &Steps<'_>, step: &str, files: &str, names: &[&str
 fn cargo_test(steps: &Steps<'_>, name: &str, command: &[&str], names: &[&str]) {
     let command = [&["env", PROPTEST_SEED_ENV], command].concat();
     match steps.run_low_priority(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
-        Ok(()) => steps.test(name, &[&command[..], &["--no-fail-fast", "--"], names].concat()),
+        Ok(()) => steps.run_tests(name, &[&command[..], &["--no-fail-fast", "--"], names].concat()),
         Err(reason) => steps.record_failure(&reason),
     }
 }
@@ -143,7 +143,7 @@ fn run_conformance_sharded(steps: &Steps<'_>) {
 
 fn run_harness_as_step(steps: &Steps<'_>, step: &str, rig: &str, args: &[&str]) {
     let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
-    steps.test(step, &[&[binary.as_str()], args].concat());
+    steps.run_tests(step, &[&[binary.as_str()], args].concat());
 }
 
 /// Returns the path of a built binary.
@@ -159,7 +159,7 @@ const MIGRATION_SCENARIOS: [&str; 5] = ["takes_over", "taken_over", "is_shared",
 
 /// `cargo xtask diff [--only clients|requests]`: compares Thalweg with Apache Kafka and writes the differences page.
 /// Fails on an unexplained difference.
-pub(crate) fn diff(root: &Path, args: &[String]) -> Result<(), String> {
+pub(crate) fn run_diff(root: &Path, args: &[String]) -> Result<(), String> {
     build(&Steps::new(root))?;
     let binary = binary_path(root, TEST_PROFILE, "conformance").display().to_string();
     let args = args.iter().map(String::as_str);

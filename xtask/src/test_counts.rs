@@ -14,7 +14,7 @@ pub(crate) struct TestCounts {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
     /// The tests that were skipped, and why.
-    pub(crate) skipped: Vec<String>,
+    pub(crate) skipped_tests: Vec<String>,
     /// The first lines of each failure.
     failures: Vec<String>,
     /// How many more output lines may still be captured as part of the most recent failure.
@@ -24,7 +24,7 @@ pub(crate) struct TestCounts {
 impl TestCounts {
     /// Parses one line of test runner output, and counts the results and ignored tests that it reports. Cargo and the
     /// conformance harness use the same format.
-    pub(crate) fn read(&mut self, line: &str) {
+    pub(crate) fn count_output_line(&mut self, line: &str) {
         self.capture_failure(line);
         if let Some((_, counts)) = line.split_once("test result: ") {
             for part in counts.split_once(". ").map_or("", |(_, rest)| rest).split("; ") {
@@ -38,7 +38,7 @@ impl TestCounts {
         {
             let reason = reason.trim_start_matches([',', ' ']);
             let reason = if reason.is_empty() { "no reason given" } else { reason };
-            self.skipped.push(format!("{name}: {reason}"));
+            self.skipped_tests.push(format!("{name}: {reason}"));
         }
     }
 
@@ -67,7 +67,7 @@ impl TestCounts {
     pub(crate) fn add(&mut self, other: TestCounts) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.skipped.extend(other.skipped);
+        self.skipped_tests.extend(other.skipped_tests);
         if other.failed > 0 {
             self.failures.extend(other.failures);
         }
@@ -75,22 +75,22 @@ impl TestCounts {
 
     /// Prints the failures, the skipped tests and the summary line. Fails if a test failed or none ran, or if one was
     /// skipped in CI.
-    pub(crate) fn close(&self, ci: bool) -> Result<(), String> {
+    pub(crate) fn print_summary(&self, ci: bool) -> Result<(), String> {
         for line in self.failures.iter().take(MAX_FAILURE_LINES) {
             println!("| {line}");
         }
-        for skip in &self.skipped {
+        for skip in &self.skipped_tests {
             println!("skipped {skip}");
         }
-        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped.len());
+        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped_tests.len());
         if self.failed > 0 {
             return Err(format!("{} tests failed", self.failed));
         }
         if self.passed == 0 {
             return Err("no test ran".to_owned());
         }
-        if ci && !self.skipped.is_empty() {
-            return Err(format!("{} tests were skipped, which is not allowed with CI=true", self.skipped.len()));
+        if ci && !self.skipped_tests.is_empty() {
+            return Err(format!("{} tests were skipped, which is not allowed with CI=true", self.skipped_tests.len()));
         }
         Ok(())
     }
@@ -100,31 +100,31 @@ impl TestCounts {
 mod tests {
     use super::TestCounts;
 
-    fn read(lines: &[&str]) -> TestCounts {
+    fn counts_from_lines(lines: &[&str]) -> TestCounts {
         let mut tally = TestCounts::default();
-        lines.iter().for_each(|line| tally.read(line));
+        lines.iter().for_each(|line| tally.count_output_line(line));
         tally
     }
 
     #[test]
     fn results_of_several_binaries_add_up() {
-        let tally = read(&[
+        let tally = counts_from_lines(&[
             "test result: ok. 12 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
             "test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
         ]);
         assert_eq!((tally.passed, tally.failed), (15, 2));
-        assert!(tally.close(false).is_err());
+        assert!(tally.print_summary(false).is_err());
     }
 
     #[test]
     fn skipped_test_is_listed_and_fails_only_in_ci() {
-        let tally = read(&[
+        let tally = counts_from_lines(&[
             "test result: ok. 1 passed; 0 failed; 1 ignored",
             "test kcat_round_trip ... ignored, kcat is not installed",
         ]);
-        assert_eq!(tally.skipped, ["kcat_round_trip: kcat is not installed"]);
-        assert_eq!(tally.close(false), Ok(()));
-        assert!(tally.close(true).is_err());
+        assert_eq!(tally.skipped_tests, ["kcat_round_trip: kcat is not installed"]);
+        assert_eq!(tally.print_summary(false), Ok(()));
+        assert!(tally.print_summary(true).is_err());
     }
 
     #[test]
@@ -133,16 +133,16 @@ mod tests {
         let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
         let lines =
             [rig[0], rig[1], "test c ... ok", cargo[0], "", "failures:", cargo[1], cargo[2], "stack backtrace:"];
-        assert_eq!(read(&lines).failures, [&rig[..], &cargo].concat());
+        assert_eq!(counts_from_lines(&lines).failures, [&rig[..], &cargo].concat());
     }
 
     #[test]
     fn run_without_tests_fails() {
-        assert!(TestCounts::default().close(false).is_err());
+        assert!(TestCounts::default().print_summary(false).is_err());
     }
 
     #[test]
     fn output_lines_without_test_totals_do_not_change_counts() {
-        assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
+        assert_eq!(counts_from_lines(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
     }
 }

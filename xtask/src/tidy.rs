@@ -64,10 +64,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         findings
             .push(Finding::new("crates/common/protocol/src/messages", format!("{stale}; run `cargo xtask codegen`")));
     }
-    report(&findings, files.len())
+    report_findings(&findings, files.len())
 }
 
-fn report(findings: &[Finding], files: usize) -> Result<(), String> {
+fn report_findings(findings: &[Finding], files: usize) -> Result<(), String> {
     let broken = findings.iter().filter(|finding| !finding.is_warning).count();
     for finding in findings {
         let kind = if finding.is_warning { "wish" } else { "broken" };
@@ -79,7 +79,7 @@ fn report(findings: &[Finding], files: usize) -> Result<(), String> {
 
 /// Returns tracked files and new files that are not ignored, so that violations show up before a commit.
 fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
-    let listing = output(root, "git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    let listing = command_stdout(root, "git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
     let mut files = Vec::new();
     for path in listing.split('\0').filter(|path| !path.is_empty()) {
         // Skip files that are tracked but deleted in the work tree.
@@ -93,11 +93,11 @@ fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
 
 fn cargo_metadata(root: &Path) -> Result<serde_json::Value, String> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let text = output(root, &cargo, &["metadata", "--format-version", "1", "--no-deps", "--offline"])?;
+    let text = command_stdout(root, &cargo, &["metadata", "--format-version", "1", "--no-deps", "--offline"])?;
     serde_json::from_str(&text).map_err(|error| format!("cargo metadata: {error}"))
 }
 
-fn output(root: &Path, program: &str, args: &[&str]) -> Result<String, String> {
+fn command_stdout(root: &Path, program: &str, args: &[&str]) -> Result<String, String> {
     let command_line = format!("{program} {}", args.join(" "));
     let out = Command::new(program)
         .args(args)

@@ -10,9 +10,9 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// The maximum number of events per epoll call.
-const EVENTS: usize = 1024;
+const MAX_EPOLL_EVENTS: usize = 1024;
 /// The epoll token of the listener.
-const LISTENER: u64 = u64::MAX;
+const LISTENER_TOKEN: u64 = u64::MAX;
 /// The maximum number of record bytes that the event loop returns for one fetch. The records are copied into the
 /// response buffer, which is cheaper than sendfile at this size. The benchmark never requests more from the event loop.
 const MAX_COPY_BYTES: usize = 64 << 10;
@@ -26,10 +26,10 @@ struct Connection {
 pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), TestError> {
     listener.set_nonblocking(true).context("making the listener non-blocking")?;
     let epoll = epoll::create(CreateFlags::CLOEXEC).context("epoll")?;
-    epoll::add(&epoll, listener, EventData::new_u64(LISTENER), EventFlags::IN).context("epoll")?;
+    epoll::add(&epoll, listener, EventData::new_u64(LISTENER_TOKEN), EventFlags::IN).context("epoll")?;
     let mut connections: Vec<Option<Connection>> = Vec::new();
     let mut waiting: Vec<(usize, Fetch)> = Vec::new();
-    let mut events: Vec<Event> = Vec::with_capacity(EVENTS);
+    let mut events: Vec<Event> = Vec::with_capacity(MAX_EPOLL_EVENTS);
     loop {
         events.clear();
         match epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None) {
@@ -38,7 +38,7 @@ pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), TestErr
             Err(error) => return Err(error).context("epoll"),
         }
         for event in &events {
-            if event.data.u64() == LISTENER {
+            if event.data.u64() == LISTENER_TOKEN {
                 while let Ok((stream, _)) = listener.accept() {
                     stream.set_nodelay(true).context("TCP_NODELAY")?;
                     stream.set_nonblocking(true).context("making a connection non-blocking")?;
@@ -77,7 +77,7 @@ fn poll_connection(
             Err(_) => return Ok(false),
         };
         session.mark_received(read);
-        while let Some(response) = session.next()? {
+        while let Some(response) = session.handle_next_frame()? {
             match response {
                 RequestOutcome::Done => {}
                 RequestOutcome::FileRange { partition, file_position, length } => {
@@ -92,7 +92,7 @@ fn poll_connection(
             break;
         }
     }
-    Ok(send(stream, session))
+    Ok(send_pending_responses(stream, session))
 }
 
 /// Completes the waiting fetches that now have data.
@@ -109,7 +109,7 @@ fn complete_waiting_fetches(
         };
         if let Some(RequestOutcome::FileRange { partition, file_position, length }) = session.try_fetch(fetch, false) {
             copy_file_range(session, &partition.file, file_position, length)?;
-            send(stream, session);
+            send_pending_responses(stream, session);
             waiting.swap_remove(at);
         } else {
             at += 1;
@@ -127,7 +127,7 @@ fn copy_file_range(session: &mut Session, file: &std::fs::File, from: u64, lengt
 
 /// Sends the pending responses, which are small enough for the socket buffer. Returns whether the peer is still
 /// connected.
-fn send(stream: &mut TcpStream, session: &mut Session) -> bool {
+fn send_pending_responses(stream: &mut TcpStream, session: &mut Session) -> bool {
     let sent = session.output.is_empty() || stream.write_all(&session.output).is_ok();
     session.output.clear();
     sent

@@ -3,7 +3,7 @@
 //! A partition has one producer at a time, so reserved ranges are written in order by the connection that reserved
 //! them.
 
-use super::Disk;
+use super::DiskMode;
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use rustix::io::pwritev;
@@ -26,7 +26,7 @@ const MAX_WAL_BYTES: u64 = 256 << 20;
 /// The ceiling's state: all topics.
 pub struct Broker {
     /// What is done with each batch.
-    pub disk: Disk,
+    pub disk: DiskMode,
     /// The port returned in Metadata responses.
     pub port: u16,
     data: PathBuf,
@@ -44,12 +44,12 @@ pub struct Topic {
 pub struct Partition {
     /// The file with all batches, in order.
     pub file: File,
-    inner: Mutex<Inner>,
+    inner: Mutex<PartitionState>,
     data_available: Condvar,
 }
 
 #[derive(Default)]
-struct Inner {
+struct PartitionState {
     /// The number of file bytes reserved for batches, including batches that are not written yet.
     bytes: u64,
     next: i64,
@@ -71,14 +71,14 @@ pub struct PendingBatch {
 
 impl Broker {
     /// Creates a broker with no topics.
-    pub fn new(disk: Disk, port: u16, data: PathBuf) -> Result<Broker, TestError> {
+    pub fn new(disk: DiskMode, port: u16, data: PathBuf) -> Result<Broker, TestError> {
         std::fs::create_dir_all(&data).context(data.display())?;
         let wal = File::options().create(true).truncate(true).write(true).open(data.join("wal")).context("the WAL")?;
         Ok(Broker { disk, port, data, topics: Mutex::default(), wal: Mutex::new((wal, 0)) })
     }
 
     /// Creates a topic with one log file per partition. If the topic exists, creates only the missing partitions.
-    pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), TestError> {
+    pub fn create_topic(&self, name: &[u8], partitions: i32) -> Result<(), TestError> {
         let text = String::from_utf8_lossy(name);
         let mut topic_partitions = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
         for index in topic_partitions.len()..usize::try_from(partitions).unwrap_or(0) {
@@ -98,7 +98,7 @@ impl Broker {
     }
 
     /// Removes the topic's files.
-    pub fn delete(&self, name: &[u8]) -> Result<(), TestError> {
+    pub fn delete_topic(&self, name: &[u8]) -> Result<(), TestError> {
         let removed = lock(&self.topics).remove(name);
         let text = String::from_utf8_lossy(name);
         for index in 0..removed.map_or(0, |topic| topic.partitions.len()) {
@@ -114,26 +114,26 @@ impl Broker {
     }
 
     /// Writes the pending batches, syncs them as configured, and makes them visible to consumers.
-    pub fn commit(&self, buffer: &[u8], batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
+    pub fn commit_batches(&self, buffer: &[u8], batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
         if batches.is_empty() {
             return Ok(());
         }
-        self.write(buffer, batches)?;
-        if self.disk == Disk::Wal {
+        self.write_batches(buffer, batches)?;
+        if self.disk == DiskMode::Wal {
             self.append_to_wal(buffer, batches)?;
         }
         self.sync_and_publish(batches)
     }
 
     /// Writes the pending batches without syncing them. When syncing is enabled, this is the first step of
-    /// [`Broker::commit`].
-    pub fn write(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
-        if self.disk == Disk::Discard { Ok(()) } else { append(buffer, batches) }
+    /// [`Broker::commit_batches`].
+    pub fn write_batches(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
+        if self.disk == DiskMode::Discard { Ok(()) } else { append_batches(buffer, batches) }
     }
 
     /// Syncs the written batches and makes them visible to consumers. This is the second half of a commit.
     pub fn sync_and_publish(&self, batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
-        if self.disk == Disk::Sync {
+        if self.disk == DiskMode::Sync {
             sync_partitions(batches)?;
         }
         for one in batches.drain(..) {
@@ -149,14 +149,14 @@ impl Broker {
         }
         for some in batches.chunks(MAX_IO_SLICES) {
             let slices: Vec<IoSlice<'_>> = some.iter().map(|one| IoSlice::new(&buffer[one.range.clone()])).collect();
-            wal.1 += write(&wal.0, &slices, wal.1)?;
+            wal.1 += write_slices_at(&wal.0, &slices, wal.1)?;
         }
         wal.0.sync_data().context("syncing the WAL")
     }
 }
 
 /// Writes batches that are adjacent in a file with one vectored write, up to a size limit.
-fn append(buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
+fn append_batches(buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
     let mut slices: Vec<IoSlice<'_>> = Vec::new();
     let mut at = 0;
     while let Some(first) = batches.get(at) {
@@ -172,13 +172,13 @@ fn append(buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
             bytes += one.range.len();
             at += 1;
         }
-        write(&first.partition.file, &slices, first.position)?;
+        write_slices_at(&first.partition.file, &slices, first.position)?;
         slices.clear();
     }
     Ok(())
 }
 
-fn write(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, TestError> {
+fn write_slices_at(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, TestError> {
     let total_bytes: usize = slices.iter().map(|slice| slice.len()).sum();
     let written = pwritev(file, slices, position).map_err(|error| TestError::Failed(format!("pwritev: {error}")))?;
     // A write to a regular file is complete unless the disk is full.

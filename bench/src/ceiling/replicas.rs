@@ -76,7 +76,7 @@ fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &StopCondi
         let sent = now();
         (0..depth).try_for_each(|_| leader.write_all(batch))?;
         leader.read_exact(&mut [0])?;
-        counts.add(batch.len() * depth, now() - sent);
+        counts.record_request(batch.len() * depth, now() - sent);
     }
     Ok(counts)
 }
@@ -132,7 +132,7 @@ mod tests {
     fn minimal_replication_counts_only_valid_batches_and_deletes_its_files() {
         let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
         let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
-        let mut batch = batch::batch(1_000, 100);
+        let mut batch = batch::batch_of_size(1_000, 100);
         let (round_bytes, until) =
             (5 * batch.len() as u64, StopCondition::new(CLIENT_DEADLINE, 12 * batch.len() as u64));
         batch[100] ^= 1;

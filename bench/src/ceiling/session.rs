@@ -1,17 +1,17 @@
 //! One connection of the ceiling: splits the stream into frames and handles the few requests that the load generators
 //! and librdkafka send.
 
-use super::Disk;
+use super::DiskMode;
 use super::log::{Broker, Partition, PendingBatch, Topic};
 use crate::wire::batch;
-use crate::wire::{Reader, Writer, int32};
+use crate::wire::{Reader, Writer, read_i32_at};
 use conformance::error::{TestError, ensure, fail};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The initial buffer size, enough for a few typical frames. It grows to fit the largest frame.
-const BUFFER: usize = 1 << 20;
+const INITIAL_BUFFER_BYTES: usize = 1 << 20;
 /// The initial buffer size when there are thousands of connections.
 const SMALL_BUFFER_BYTES: usize = 4 << 10;
 /// The maximum frame size. The load generators never send more.
@@ -66,7 +66,7 @@ pub struct Session {
 impl Session {
     /// Creates a session. `many` selects a small buffer, for use with thousands of connections.
     pub fn new(broker: &Arc<Broker>, many: bool) -> Session {
-        let buffer = vec![0; if many { SMALL_BUFFER_BYTES } else { BUFFER }];
+        let buffer = vec![0; if many { SMALL_BUFFER_BYTES } else { INITIAL_BUFFER_BYTES }];
         let broker = Arc::clone(broker);
         Session {
             broker,
@@ -100,11 +100,11 @@ impl Session {
     }
 
     /// Handles the next complete frame, if there is one.
-    pub fn next(&mut self) -> Result<Option<RequestOutcome>, TestError> {
+    pub fn handle_next_frame(&mut self) -> Result<Option<RequestOutcome>, TestError> {
         if self.end - self.start < 4 {
             return Ok(None);
         }
-        let size = usize::try_from(int32(&self.buffer, self.start).unwrap_or(-1)).unwrap_or(usize::MAX);
+        let size = usize::try_from(read_i32_at(&self.buffer, self.start).unwrap_or(-1)).unwrap_or(usize::MAX);
         ensure((8..=FRAME_BYTES_MAX).contains(&size), || format!("invalid frame size: {size} bytes"))?;
         if self.end - self.start < 4 + size {
             return Ok(None);
@@ -117,13 +117,13 @@ impl Session {
     /// Stores the received batches, and syncs them if the configured disk mode requires it. Call this before sending
     /// the responses in `output`.
     pub fn commit(&mut self) -> Result<(), TestError> {
-        self.broker.commit(&self.buffer, &mut self.pending_batches)
+        self.broker.commit_batches(&self.buffer, &mut self.pending_batches)
     }
 
     /// Writes like [`Session::commit`], but leaves the sync to the caller. Returns the responses and the batches that
     /// they acknowledge.
-    pub fn write(&mut self) -> Result<(Vec<u8>, Vec<PendingBatch>), TestError> {
-        self.broker.write(&self.buffer, &self.pending_batches)?;
+    pub fn write_without_sync(&mut self) -> Result<(Vec<u8>, Vec<PendingBatch>), TestError> {
+        self.broker.write_batches(&self.buffer, &self.pending_batches)?;
         Ok((std::mem::take(&mut self.output), std::mem::take(&mut self.pending_batches)))
     }
 
@@ -138,33 +138,33 @@ impl Session {
         reader.string()?;
         let body = frame.start + reader.position..frame.end;
         match key {
-            0 => self.produce(correlation_id, body),
-            1 => self.fetch(correlation_id, body),
+            0 => self.handle_produce(correlation_id, body),
+            1 => self.handle_fetch(correlation_id, body),
             _ => self.handle_other_request(key, version, correlation_id, body),
         }
     }
 
-    fn produce(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
+    fn handle_produce(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
         let start = self.output.len();
         let mut out = Writer(std::mem::take(&mut self.output));
         out.i32(0).i32(correlation_id);
         let mut reader = Reader::new(&self.buffer[body.clone()]);
         reader.string()?; // transactional id
-        let (acks, _, topics) = (reader.i16()?, reader.i32()?, reader.count()?);
+        let (acks, _, topics) = (reader.i16()?, reader.i32()?, reader.array_length()?);
         ensure(topics == 1, || format!("expected one topic in the Produce request, got {topics}"))?;
         let name = reader.string()?.to_vec();
-        let (partitions, mut at) = (reader.count()?, body.start + reader.position);
-        let topic = self.topic(&name)?;
-        out.count(1).i16(name.len() as i16).0.extend_from_slice(&name);
-        out.count(partitions);
+        let (partitions, mut at) = (reader.array_length()?, body.start + reader.position);
+        let topic = self.lookup_topic(&name)?;
+        out.array_length(1).i16(name.len() as i16).0.extend_from_slice(&name);
+        out.array_length(partitions);
         for _ in 0..partitions {
-            let index = int32(&self.buffer, at).unwrap_or(-1);
-            let length = usize::try_from(int32(&self.buffer, at + 4).unwrap_or(-1)).unwrap_or(0);
+            let index = read_i32_at(&self.buffer, at).unwrap_or(-1);
+            let length = usize::try_from(read_i32_at(&self.buffer, at + 4).unwrap_or(-1)).unwrap_or(0);
             let range = at + 8..at + 8 + length;
             ensure(range.end <= body.end, || "a batch extends past the end of its frame".to_owned())?;
             at = range.end;
             let partition = partition_at(&topic, index)?;
-            let is_complete = self.broker.disk == Disk::Discard
+            let is_complete = self.broker.disk == DiskMode::Discard
                 || batch::first_batch(&self.buffer[range.clone()]).is_some_and(|batch| batch.has_valid_crc());
             ensure(is_complete, || "a batch is incomplete or has an invalid checksum".to_owned())?;
             let (base, pending) = partition.reserve_batch(&mut self.buffer, range)?;
@@ -176,23 +176,23 @@ impl Session {
             out.0.truncate(start);
         }
         self.output = out.0;
-        self.size(start, 0);
+        self.write_size_prefix(start, 0);
         Ok(RequestOutcome::Done)
     }
 
-    fn fetch(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
+    fn handle_fetch(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
         let mut reader = Reader::new(&self.buffer[body]);
         reader.i32()?; // replica
         let max_wait = Duration::from_millis(u64::try_from(reader.i32()?).unwrap_or(0));
         reader.position += 4 + 4 + 1 + 4 + 4; // min bytes, max bytes, isolation, session id and epoch
-        let topics = reader.count()?;
+        let topics = reader.array_length()?;
         ensure(topics == 1, || format!("expected one topic in the Fetch request, got {topics}"))?;
         let name = reader.string()?.to_vec();
-        let partitions = reader.count()?;
+        let partitions = reader.array_length()?;
         ensure(partitions == 1, || format!("expected one partition in the Fetch request, got {partitions}"))?;
         let (index, _, offset, _) = (reader.i32()?, reader.i32()?, reader.i64()?, reader.i64()?);
         let max_bytes = u64::try_from(reader.i32()?).unwrap_or(0);
-        let topic = self.topic(&name)?;
+        let topic = self.lookup_topic(&name)?;
         let partition = Arc::clone(partition_at(&topic, index)?);
         self.commit()?;
         let fetch = Fetch { correlation_id, topic: name, index, partition, offset, max_wait, max_bytes };
@@ -212,10 +212,18 @@ impl Session {
         let start = self.output.len();
         let mut out = Writer(std::mem::take(&mut self.output));
         out.i32(0).i32(fetch.correlation_id).i32(0).i16(0).i32(0);
-        out.count(1).i16(fetch.topic.len() as i16).0.extend_from_slice(&fetch.topic);
-        out.count(1).i32(fetch.index).i16(0).i64(visible).i64(visible).i64(0).i32(-1).i32(-1).count(length);
+        out.array_length(1).i16(fetch.topic.len() as i16).0.extend_from_slice(&fetch.topic);
+        out.array_length(1)
+            .i32(fetch.index)
+            .i16(0)
+            .i64(visible)
+            .i64(visible)
+            .i64(0)
+            .i32(-1)
+            .i32(-1)
+            .array_length(length);
         self.output = out.0;
-        self.size(start, length);
+        self.write_size_prefix(start, length);
         Some(RequestOutcome::FileRange { partition: Arc::clone(&fetch.partition), file_position: from, length })
     }
 
@@ -233,9 +241,9 @@ impl Session {
         out.i32(0).i32(correlation_id);
         let mut reader = Reader::new(&self.buffer[body]);
         match key {
-            3 => metadata(&self.broker, version, &mut reader, &mut out)?,
+            3 => handle_metadata(&self.broker, version, &mut reader, &mut out)?,
             18 => {
-                out.i16(if version > 2 { 35 } else { 0 }).count(SUPPORTED_APIS.len());
+                out.i16(if version > 2 { 35 } else { 0 }).array_length(SUPPORTED_APIS.len());
                 for (key, low, high) in SUPPORTED_APIS {
                     out.i16(key).i16(low).i16(high);
                 }
@@ -244,28 +252,28 @@ impl Session {
                 }
             }
             19 | 20 | 37 => {
-                reader.count()?;
+                reader.array_length()?;
                 let name = reader.string()?;
                 if key != 20 {
-                    self.broker.create(name, reader.i32()?)?
+                    self.broker.create_topic(name, reader.i32()?)?
                 } else {
-                    self.broker.delete(name)?
+                    self.broker.delete_topic(name)?
                 }
-                out.i32(0).count(1).i16(name.len() as i16).0.extend_from_slice(name);
+                out.i32(0).array_length(1).i16(name.len() as i16).0.extend_from_slice(name);
                 out.i16(0);
                 if key != 20 {
-                    out.null();
+                    out.null_string();
                 }
             }
             other => return fail(format!("the ceiling does not support API key {other}")),
         }
         self.output = out.0;
-        self.size(start, 0);
+        self.write_size_prefix(start, 0);
         Ok(RequestOutcome::Done)
     }
 
     /// Writes the size prefix of the frame at `start`, which is followed by `further` bytes from a file.
-    fn size(&mut self, start: usize, further: usize) {
+    fn write_size_prefix(&mut self, start: usize, further: usize) {
         if let Some(size) = (self.output.len() - start + further).checked_sub(4) {
             let size = i32::try_from(size).unwrap_or(i32::MAX);
             if let Some(size_field) = self.output.get_mut(start..start + 4) {
@@ -274,7 +282,7 @@ impl Session {
         }
     }
 
-    fn topic(&mut self, name: &[u8]) -> Result<Arc<Topic>, TestError> {
+    fn lookup_topic(&mut self, name: &[u8]) -> Result<Arc<Topic>, TestError> {
         if let Some((known, topic)) = &self.cached_topic
             && known == name
         {
@@ -296,13 +304,13 @@ fn partition_at(topic: &Topic, index: i32) -> Result<&Arc<Partition>, TestError>
 }
 
 /// Handles Metadata v0 to v4.
-fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Writer) -> Result<(), TestError> {
+fn handle_metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Writer) -> Result<(), TestError> {
     if version >= 3 {
         out.i32(0);
     }
-    out.count(1).i32(1).string("127.0.0.1").i32(i32::from(broker.port));
+    out.array_length(1).i32(1).string("127.0.0.1").i32(i32::from(broker.port));
     if version >= 1 {
-        out.null();
+        out.null_string();
     }
     if version >= 2 {
         out.string("ceiling");
@@ -310,8 +318,8 @@ fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Wr
     if version >= 1 {
         out.i32(1);
     }
-    let names = reader.count()?;
-    out.count(names);
+    let names = reader.array_length()?;
+    out.array_length(names);
     for _ in 0..names {
         let name = reader.string()?;
         let partitions = broker.topic(name).map_or(0, |topic| topic.partitions.len());
@@ -319,9 +327,9 @@ fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Wr
         if version >= 1 {
             out.i8(0);
         }
-        out.count(partitions);
+        out.array_length(partitions);
         for index in 0..partitions {
-            out.i16(0).count(index).i32(1).count(1).i32(1).count(1).i32(1);
+            out.i16(0).array_length(index).i32(1).array_length(1).i32(1).array_length(1).i32(1);
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The threaded variant of the ceiling (the minimal reference broker): each connection has its own blocking thread.
 
-use super::Disk;
+use super::DiskMode;
 use super::log::{Broker, PendingBatch};
 use super::session::{RequestOutcome, Session};
 use conformance::error::{ErrorContext, TestError};
@@ -26,7 +26,7 @@ pub fn serve(
         let serving = move || {
             let served = match tls {
                 Some(tls) => serve_tls(stream, &broker, tls),
-                None => connection(stream, &broker),
+                None => serve_connection(stream, &broker),
             };
             if let Err(TestError::Failed(reason) | TestError::Skipped(reason)) = served {
                 eprintln!("ceiling: {reason}");
@@ -37,9 +37,9 @@ pub fn serve(
     Ok(())
 }
 
-fn connection(mut stream: TcpStream, broker: &Arc<Broker>) -> Result<(), TestError> {
+fn serve_connection(mut stream: TcpStream, broker: &Arc<Broker>) -> Result<(), TestError> {
     stream.set_nodelay(true).context("TCP_NODELAY")?;
-    if broker.disk != Disk::Sync {
+    if broker.disk != DiskMode::Sync {
         return receive_loop(&mut stream, broker, None);
     }
     let mut answering = stream.try_clone().context("cloning a socket")?;
@@ -69,12 +69,12 @@ trait BlockingConnection: Read + Write {
 /// one sync are covered by the next sync.
 #[derive(Default)]
 struct BackgroundSyncer {
-    queue: Mutex<Queue>,
+    queue: Mutex<SyncQueue>,
     wakeup: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
+struct SyncQueue {
     output: Vec<u8>,
     pending_batches: Vec<PendingBatch>,
     busy: bool,
@@ -138,7 +138,7 @@ fn receive_loop(
             }
             read => session.mark_received(read.context("receiving")?),
         }
-        while let Some(response) = session.next()? {
+        while let Some(response) = session.handle_next_frame()? {
             match response {
                 RequestOutcome::Done => {}
                 RequestOutcome::FileRange { partition, file_position, length } => {
@@ -157,7 +157,7 @@ fn receive_loop(
             }
         }
         if let Some(syncer) = syncer.filter(|syncer| syncer.should_offload(session.pending_batch_count())) {
-            syncer.enqueue(session.write()?);
+            syncer.enqueue(session.write_without_sync()?);
             continue;
         }
         session.commit()?;

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The startup and shutdown timeout. A node runs fifty times slower under callgrind.
-const DEADLINE: Duration = Duration::from_secs(120);
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A counting tool.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct PerRequestCost {
 }
 
 /// A node running under a counting tool.
-pub struct Counted {
+pub struct ProfiledNode {
     profiler: Profiler,
     address: String,
     process: ChildProcess,
@@ -59,7 +59,7 @@ impl Profiler {
 
     /// Returns how many requests to send under this tool: enough for an accurate per-request count, but few enough to
     /// finish in seconds.
-    pub fn requests(self) -> usize {
+    pub fn requests_to_send(self) -> usize {
         match self {
             Profiler::Strace => 1_000,
             Profiler::Callgrind => 500,
@@ -67,7 +67,7 @@ impl Profiler {
     }
 
     /// Checks that the tool is available.
-    pub fn find(self) -> Result<(), TestError> {
+    pub fn check_installed(self) -> Result<(), TestError> {
         let name = match self {
             Profiler::Strace => "strace",
             Profiler::Callgrind => "valgrind",
@@ -76,7 +76,11 @@ impl Profiler {
     }
 
     /// Starts a node under the tool, in an empty directory.
-    pub fn start(self, context: &ScenarioContext<'_>, settings: &[(&str, &str)]) -> Result<Counted, TestError> {
+    pub fn start_node(
+        self,
+        context: &ScenarioContext<'_>,
+        settings: &[(&str, &str)],
+    ) -> Result<ProfiledNode, TestError> {
         let (output, data) = (context.path("counts"), context.path("data"));
         drop(std::fs::remove_file(&output));
         let mut command = match self {
@@ -92,17 +96,17 @@ impl Profiler {
                 command
             }
         };
-        command.arg(external_tools::thalweg()?).args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
+        command.arg(external_tools::thalweg_binary()?).args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
         for (key, value) in settings {
             command.arg("--set").arg(format!("{key}={value}"));
         }
         let process = ChildProcess::start(&mut command, &context.path("node.log"))?;
-        let address = process.await_line(DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Counted { profiler: self, address, process, output, data })
+        let address = process.await_line(START_STOP_TIMEOUT, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        Ok(ProfiledNode { profiler: self, address, process, output, data })
     }
 }
 
-impl Counted {
+impl ProfiledNode {
     /// Returns the node's `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.address
@@ -110,7 +114,7 @@ impl Counted {
 
     /// Stops the node and reads the counts.
     pub fn finish(self) -> Result<ProfileCounts, TestError> {
-        let status = self.process.terminate(DEADLINE)?;
+        let status = self.process.terminate(START_STOP_TIMEOUT)?;
         ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))?;
         let counts = await_counts(self.profiler, &self.output)?;
         std::fs::remove_dir_all(&self.data).context(self.data.display())?;
@@ -120,7 +124,7 @@ impl Counted {
 
 /// Waits for the counts, because strace writes its table after the node has exited.
 fn await_counts(tool: Profiler, path: &Path) -> Result<ProfileCounts, TestError> {
-    let until = now() + DEADLINE;
+    let until = now() + START_STOP_TIMEOUT;
     loop {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let counts = match tool {
@@ -189,7 +193,7 @@ impl PerRequestCost {
 mod tests {
     use super::{parse_callgrind, parse_strace};
 
-    const TABLE: &str = "\
+    const SAMPLE_STRACE_TABLE: &str = "\
 % time     seconds  usecs/call     calls    errors syscall
 ------ ----------- ----------- --------- --------- ----------------
  60.00    0.000600           3       200           sendto
@@ -200,16 +204,16 @@ mod tests {
 
     #[test]
     fn strace_rows_are_parsed_with_and_without_errors() {
-        let busy = parse_strace(TABLE).expect("the complete table should parse");
+        let busy = parse_strace(SAMPLE_STRACE_TABLE).expect("the complete table should parse");
         assert_eq!((busy.total, busy.by_name["recvfrom"]), (350, 150));
-        let idle = parse_strace(&TABLE.replace("200", "100")).expect("the complete table should parse");
+        let idle = parse_strace(&SAMPLE_STRACE_TABLE.replace("200", "100")).expect("the complete table should parse");
         let each = busy.per_request(&idle, 100);
         assert_eq!((each.total, each.format_breakdown().as_str()), (1.0, " (sendto 1.00)"));
     }
 
     #[test]
     fn incomplete_output_is_not_parsed() {
-        assert!(parse_strace(&TABLE[..TABLE.len() - 40]).is_none());
+        assert!(parse_strace(&SAMPLE_STRACE_TABLE[..SAMPLE_STRACE_TABLE.len() - 40]).is_none());
         assert!(parse_callgrind("events: Ir\nfn=x\n1 2\n").is_none());
         assert_eq!(parse_callgrind("events: Ir\ntotals: 12345\n").map(|counts| counts.total), Some(12_345));
     }

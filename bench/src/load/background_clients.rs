@@ -20,12 +20,12 @@ pub struct BackgroundRequest {
 }
 
 /// Returns a Produce request for one record with acks=all.
-pub fn single_produce(topic: &str) -> BackgroundRequest {
+pub fn single_record_produce_request(topic: &str) -> BackgroundRequest {
     // The error code follows the correlation ID, topic count, topic name, partition count and partition index.
     let error_code_position = 4 + 4 + 2 + topic.len() + 4 + 4;
     BackgroundRequest {
         name: "Produce",
-        request: requests::produce(topic, -1, 0..1, &batch::records(1, 200)),
+        request: requests::produce(topic, -1, 0..1, &batch::batch_with_record_count(1, 200)),
         error_code_position,
     }
 }
@@ -67,7 +67,7 @@ fn request_loop(address: &str, background: &BackgroundRequest, stop: &AtomicBool
     while !stop.load(Ordering::Relaxed) {
         let sent = now();
         let error = Reader::error_code_at(connection.round_trip(&mut request)?, background.error_code_position)?;
-        counts.add(request.len(), now() - sent);
+        counts.record_request(request.len(), now() - sent);
         ensure(error == 0, || format!("{} returned error {error}", background.name))?;
     }
     Ok(counts)

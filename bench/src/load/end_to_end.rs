@@ -3,7 +3,7 @@
 //! On a schedule, a record's latency is measured from its *intended* send time. A broker that stalls is therefore
 //! charged for every record delayed by the stall, not only for the one that it stalled on.
 
-use super::consume::fetched;
+use super::consume::parse_fetch_response;
 use super::stats::LoadStats;
 use crate::connection::Connection;
 use crate::wire::{batch, requests};
@@ -20,7 +20,7 @@ const FETCH_BYTES: i32 = 64 << 10;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The records to send and their destination.
-pub struct Plan<'a> {
+pub struct LatencyLoadPlan<'a> {
     /// The topic. Only partition 0 is used, and nothing else writes to it.
     pub topic: &'a str,
     /// The acks setting: 1, or -1 for all.
@@ -32,8 +32,8 @@ pub struct Plan<'a> {
 }
 
 /// Sends one record at a time for `time`. Each is sent once the previous one is consumed and acknowledged.
-pub fn run_sequential(address: &str, plan: &Plan<'_>, time: Duration) -> Result<LoadStats, TestError> {
-    let batch = batch::records(1, plan.record);
+pub fn run_sequential(address: &str, plan: &LatencyLoadPlan<'_>, time: Duration) -> Result<LoadStats, TestError> {
+    let batch = batch::batch_with_record_count(1, plan.record);
     let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
     let (mut producer, mut consumer) = (Connection::open(address)?, Connection::open(address)?);
     let mut counts = LoadStats::default();
@@ -56,15 +56,20 @@ pub fn run_sequential(address: &str, plan: &Plan<'_>, time: Duration) -> Result<
             consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
         };
         read_produce_ack(&mut producer, plan)?;
-        counts.add(batch.len(), arrived - sent);
+        counts.record_request(batch.len(), arrived - sent);
         offset += 1;
     }
     Ok(counts)
 }
 
 /// Sends `count` records, one every `gap`, regardless of the broker's responses.
-pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Duration) -> Result<LoadStats, TestError> {
-    let batch = batch::records(1, plan.record);
+pub fn run_at_fixed_rate(
+    address: &str,
+    plan: &LatencyLoadPlan<'_>,
+    count: u32,
+    gap: Duration,
+) -> Result<LoadStats, TestError> {
+    let batch = batch::batch_with_record_count(1, plan.record);
     let mut confirmations = Connection::open(address)?;
     let mut sender = confirmations.send_half()?;
     let mut consumer = Connection::open(address)?;
@@ -91,7 +96,7 @@ pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Durati
             let arrived = now();
             for index in offset - plan.start..next - plan.start {
                 let scheduled_at = first + gap * u32::try_from(index).unwrap_or(u32::MAX);
-                counts.add(batch.len(), arrived.saturating_duration_since(scheduled_at));
+                counts.record_request(batch.len(), arrived.saturating_duration_since(scheduled_at));
             }
             offset = next;
             let last = first + gap * count;
@@ -105,8 +110,8 @@ pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Durati
 }
 
 /// Reads a Fetch response, checks that each batch is intact, and returns the offset after its records.
-fn read_fetch_response(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) -> Result<i64, TestError> {
-    let found = fetched(consumer.read_response()?, plan.topic)?;
+fn read_fetch_response(consumer: &mut Connection, plan: &LatencyLoadPlan<'_>, offset: i64) -> Result<i64, TestError> {
+    let found = parse_fetch_response(consumer.read_response()?, plan.topic)?;
     batch::for_each_batch(found.records, offset, |view| {
         ensure(view.has_valid_crc() && view.count == 1, || {
             format!("the batch at offset {} is corrupt or does not have exactly one record", view.base)
@@ -114,7 +119,7 @@ fn read_fetch_response(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) 
     })
 }
 
-fn read_produce_ack(producer: &mut Connection, plan: &Plan<'_>) -> Result<(), TestError> {
+fn read_produce_ack(producer: &mut Connection, plan: &LatencyLoadPlan<'_>) -> Result<(), TestError> {
     let error_at = 4 + 4 + 2 + plan.topic.len() + 4 + 4;
     let error = producer.read_response()?.get(error_at..error_at + 2);
     ensure(error == Some(&[0, 0]), || format!("Produce returned error {error:?}"))

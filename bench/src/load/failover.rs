@@ -36,7 +36,7 @@ struct LossCheckResult {
 impl Producer {
     /// Starts the producer for an existing topic. `configs` are librdkafka settings, as `name=value`.
     pub fn start(bootstrap: &str, topic: &str, partitions: i32, configs: &[&str]) -> Result<Producer, TestError> {
-        let mut command = Command::new(external_tools::python()?);
+        let mut command = Command::new(external_tools::python_with_clients()?);
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/failover.py"));
         command.args([bootstrap, topic, &partitions.to_string()]).args(configs);
         let mut process =
@@ -58,7 +58,7 @@ impl Producer {
     }
 
     /// Reads everything back and exits. Fails unless each acknowledged record is present exactly once.
-    pub fn check(mut self) -> Result<(), TestError> {
+    pub fn verify_exactly_once(mut self) -> Result<(), TestError> {
         let checked: LossCheckResult = self.send_command("check")?;
         let Producer { mut process, stdin, stdout } = self;
         drop((stdin, stdout));

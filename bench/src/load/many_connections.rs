@@ -2,7 +2,7 @@
 
 use super::stats::{LoadStats, StopCondition};
 use crate::connection::{Connection, set_correlation_id};
-use crate::wire::{Reader, int32, requests};
+use crate::wire::{Reader, read_i32_at, requests};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::now;
 use conformance::wire;
@@ -13,7 +13,7 @@ use std::os::fd::OwnedFd;
 use std::time::Instant;
 
 /// The maximum number of events per epoll call.
-const EVENTS: usize = 1024;
+const MAX_EPOLL_EVENTS: usize = 1024;
 /// The maximum size of a response to the smallest request.
 const MAX_RESPONSE_BYTES: usize = 4096;
 /// The number of connections opened before waiting for the broker, whose accept backlog is short.
@@ -71,7 +71,7 @@ impl ConnectionSet {
             client.send(&mut self.request)?;
         }
         let mut open = self.clients.len();
-        let mut events: Vec<Event> = Vec::with_capacity(EVENTS);
+        let mut events: Vec<Event> = Vec::with_capacity(MAX_EPOLL_EVENTS);
         let silence = rustix::fs::Timespec { tv_sec: RESPONSE_TIMEOUT_SECS, tv_nsec: 0 };
         while open > 0 {
             events.clear();
@@ -83,7 +83,7 @@ impl ConnectionSet {
                     continue;
                 }
                 let time = now();
-                counts.add(0, time - client.sent_at);
+                counts.record_request(0, time - client.sent_at);
                 if until.is_reached(time, 0) {
                     open -= 1;
                 } else {
@@ -117,7 +117,7 @@ impl Client {
         if self.response.len() < 8 + expected.len() {
             return Ok(false);
         }
-        ensure(int32(&self.response, 4) == Some(self.correlation_id), || {
+        ensure(read_i32_at(&self.response, 4) == Some(self.correlation_id), || {
             "a response has the wrong correlation ID".to_owned()
         })?;
         ensure(&self.response[8..] == expected, || "a response differs from the first one".to_owned())?;
@@ -130,7 +130,7 @@ fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
     let mut reply = Reader::new(reply);
     reply.i32()?;
     reply.i32()?;
-    let brokers = reply.count()?;
+    let brokers = reply.array_length()?;
     ensure(brokers == 1, || format!("expected one broker in the Metadata response, got {brokers}"))?;
     reply.i32()?; // node
     reply.string()?; // host
@@ -138,6 +138,6 @@ fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
     reply.string()?; // rack
     reply.string()?; // cluster id
     reply.i32()?; // controller
-    let topics = reply.count()?;
+    let topics = reply.array_length()?;
     ensure(topics == 0, || format!("expected no topics in the Metadata response, got {topics}"))
 }

@@ -35,9 +35,9 @@ pub struct GroupLoadStats {
     /// The time from the first JoinGroup until the last group was complete.
     pub stable: Duration,
     /// The number of completed heartbeats and the time they took.
-    pub heartbeats: (u64, Duration),
+    pub heartbeat_count_and_time: (u64, Duration),
     /// The number of completed commits and the time they took.
-    pub commits: (u64, Duration),
+    pub commit_count_and_time: (u64, Duration),
 }
 
 /// Runs the join, heartbeat and commit phases. Group names start with `prefix`, and offsets are committed for `topic`.
@@ -73,7 +73,10 @@ pub fn run_group_load(
 impl GroupLoadStats {
     fn merge(&mut self, one: GroupLoadStats) {
         self.stable = self.stable.max(one.stable);
-        for (all, one) in [(&mut self.heartbeats, one.heartbeats), (&mut self.commits, one.commits)] {
+        for (all, one) in [
+            (&mut self.heartbeat_count_and_time, one.heartbeat_count_and_time),
+            (&mut self.commit_count_and_time, one.commit_count_and_time),
+        ] {
             *all = (all.0 + one.0, all.1.max(one.1));
         }
     }
@@ -173,18 +176,20 @@ impl<'a> Member<'a> {
             }
             1 => {
                 let mut request = requests::heartbeat(&self.group, self.generation, &self.id);
-                done.heartbeats = send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
-                    Reader::error_code_at(reply, 8)
-                })?;
+                done.heartbeat_count_and_time =
+                    send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
+                        Reader::error_code_at(reply, 8)
+                    })?;
             }
             2 => {
                 let mut request = requests::offset_commit(&self.group, self.generation, &self.id, topic, 1);
                 // The error code follows the correlation ID, throttle time, topic count, topic name, partition count
                 // and partition index.
                 let error_at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
-                done.commits = send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
-                    Reader::error_code_at(reply, error_at)
-                })?;
+                done.commit_count_and_time =
+                    send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
+                        Reader::error_code_at(reply, error_at)
+                    })?;
             }
             _ => self.leave(connection)?,
         }
@@ -241,7 +246,7 @@ impl<'a> Member<'a> {
         reply.string()?; // leader
         self.id = String::from_utf8_lossy(reply.string()?).into_owned();
         let mut members = Vec::new();
-        for _ in 0..reply.count()? {
+        for _ in 0..reply.array_length()? {
             members.push(String::from_utf8_lossy(reply.string()?).into_owned());
             reply.bytes()?;
         }

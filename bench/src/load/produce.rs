@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 /// One connection's load.
-pub struct Plan<'a> {
+pub struct ProduceLoadPlan<'a> {
     /// The topic to produce to.
     pub topic: &'a str,
     /// The acks setting: 1, or -1 for all.
@@ -24,7 +24,7 @@ pub struct Plan<'a> {
 }
 
 /// Sends the same batch repeatedly until the stop condition is met, then waits for the requests in flight.
-pub fn run_pipelined(address: &str, plan: &Plan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
+pub fn run_pipelined(address: &str, plan: &ProduceLoadPlan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
     let encode = |partition| requests::produce(plan.topic, plan.acks, partition..partition + 1, plan.batch);
     let mut ready: Vec<Vec<u8>> = plan.partitions.clone().map(encode).collect();
     let mut connection = Connection::open(address)?;
@@ -46,22 +46,28 @@ pub fn run_pipelined(address: &str, plan: &Plan<'_>, until: &StopCondition) -> R
         time = now();
         let error = reply.get(error_at..error_at + 2);
         ensure(error == Some(&[0, 0]), || format!("Produce returned error {error:?}"))?;
-        counts.add(plan.batch.len(), time - sent);
+        counts.record_request(plan.batch.len(), time - sent);
     }
 }
 
 /// Runs [`run_pipelined`] on `connections` connections, each with its own partition.
 pub fn run_per_partition(
     address: &str,
-    plan: &Plan<'_>,
+    plan: &ProduceLoadPlan<'_>,
     connections: i32,
     until: &StopCondition,
 ) -> Result<LoadStats, TestError> {
-    run_parallel(connections, |which| run_pipelined(address, &Plan { partitions: which..which + 1, ..*plan }, until))
+    run_parallel(connections, |which| {
+        run_pipelined(address, &ProduceLoadPlan { partitions: which..which + 1, ..*plan }, until)
+    })
 }
 
 /// Repeatedly sends one request that writes a batch to every partition. Each such request counts once.
-pub fn run_all_partitions(address: &str, plan: &Plan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
+pub fn run_all_partitions(
+    address: &str,
+    plan: &ProduceLoadPlan<'_>,
+    until: &StopCondition,
+) -> Result<LoadStats, TestError> {
     let mut request = requests::produce(plan.topic, plan.acks, plan.partitions.clone(), plan.batch);
     let mut connection = Connection::open(address)?;
     let mut counts = LoadStats::default();
@@ -74,7 +80,7 @@ pub fn run_all_partitions(address: &str, plan: &Plan<'_>, until: &StopCondition)
         ensure(results.len() == plan.partitions.len(), || {
             format!("unexpected number of partitions in the response: {}", results.len())
         })?;
-        counts.add(plan.batch.len() * results.len(), time - sent);
+        counts.record_request(plan.batch.len() * results.len(), time - sent);
         if until.is_reached(time, counts.bytes) {
             return Ok(counts);
         }

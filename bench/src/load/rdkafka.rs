@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The timeout for startup, the load and the final deliveries together.
-const DEADLINE: Duration = Duration::from_secs(120);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The results that the script prints when it finishes.
 #[derive(Debug, Deserialize)]
@@ -30,10 +30,10 @@ pub fn produce(
     acks: i16,
     time: Duration,
 ) -> Result<ScriptResults, TestError> {
-    let mut command = Command::new(external_tools::python()?);
+    let mut command = Command::new(external_tools::python_with_clients()?);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/rdkafka.py"));
     command.args([address, topic, &time.as_secs_f64().to_string(), &record.to_string(), &acks.to_string(), "5"]);
-    let results: ScriptResults = serde_json::from_str(run(&mut command, DEADLINE)?.stdout_text().trim())
+    let results: ScriptResults = serde_json::from_str(run(&mut command, SCRIPT_TIMEOUT)?.stdout_text().trim())
         .map_err(|error| TestError::Failed(error.to_string()))
         .context("parsing the output of the librdkafka producer")?;
     ensure(results.errors == 0, || format!("failed to deliver {} records", results.errors))?;

@@ -75,7 +75,7 @@ pub fn elect_preferred_leaders(address: &str, topic: &str, partitions: i32) -> R
 }
 
 /// Returns the ID of the active controller.
-pub fn controller(address: &str) -> Result<i32, TestError> {
+pub fn active_controller_id(address: &str) -> Result<i32, TestError> {
     with_admin(address, async |admin| Ok(admin.describe_quorum().await?.leader_id))
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::Barrier;
 
 /// The record size in bytes.
-const RECORD: usize = 100;
+const RECORD_BYTES: usize = 100;
 /// The value of the record that is passed between members.
 const HANDOFF_VALUE: &[u8] = b"once more";
 /// How many times the same record is delivered before the benchmark switches to a new record. Brokers stop redelivering
@@ -25,7 +25,7 @@ const HANDOFF_VALUE: &[u8] = b"once more";
 const MAX_DELIVERIES: i16 = 4;
 
 /// A share group that consumes a topic with a sufficient backlog.
-pub struct Plan<'a> {
+pub struct ShareLoadPlan<'a> {
     /// The topic, which is also the group's name.
     pub topic: &'a str,
     /// The number of concurrent members.
@@ -42,7 +42,7 @@ pub fn fill_topic(address: &str, topic: &str, partitions: i32, records: usize) -
         for number in 0..records {
             // Send consecutive records to the same partition, so that the producer builds large batches.
             let partition = (number * partitions as usize / records) as i32;
-            send(&producer, topic, partition, &[b'x'; RECORD]).await?;
+            send(&producer, topic, partition, &[b'x'; RECORD_BYTES]).await?;
         }
         producer.flush().await
     })
@@ -61,7 +61,7 @@ async fn connect(address: &str, group: &str) -> Result<Client, Error> {
     Ok(client)
 }
 
-fn member(client: &Client, topic: &str, max_records: i32) -> ShareConsumer {
+fn new_share_consumer(client: &Client, topic: &str, max_records: i32) -> ShareConsumer {
     let options = ShareConsumerOptions {
         group: topic.to_owned(),
         topics: vec![topic.to_owned()],
@@ -75,7 +75,7 @@ fn member(client: &Client, topic: &str, max_records: i32) -> ShareConsumer {
 /// that.
 pub fn consume(
     address: &str,
-    plan: &Plan<'_>,
+    plan: &ShareLoadPlan<'_>,
     on_start: impl FnOnce() -> Result<(), TestError>,
 ) -> Result<u64, TestError> {
     let mut start_result = Ok(());
@@ -84,8 +84,9 @@ pub fn consume(
         let ready = Rc::new(Barrier::new(plan.members + 1));
         let tasks: Vec<_> = (0..plan.members)
             .map(|_| {
-                let (member, ready, time) = (member(&client, plan.topic, 500), Rc::clone(&ready), plan.time);
-                tokio::task::spawn_local(read(member, ready, time))
+                let (member, ready, time) =
+                    (new_share_consumer(&client, plan.topic, 500), Rc::clone(&ready), plan.time);
+                tokio::task::spawn_local(count_consumed_records(member, ready, time))
             })
             .collect();
         ready.wait().await;
@@ -100,8 +101,8 @@ pub fn consume(
     start_result.context("starting the measurement").map(|()| count)
 }
 
-async fn read(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> Result<u64, Error> {
-    let mut records = next(&mut member).await?;
+async fn count_consumed_records(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> Result<u64, Error> {
+    let mut records = poll_until_records(&mut member).await?;
     ready.wait().await;
     ready.wait().await;
     let (until, mut count) = (now() + time, 0);
@@ -114,7 +115,7 @@ async fn read(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> 
     Ok(count)
 }
 
-async fn next(member: &mut ShareConsumer) -> Result<Vec<ShareRecords>, Error> {
+async fn poll_until_records(member: &mut ShareConsumer) -> Result<Vec<ShareRecords>, Error> {
     loop {
         let records = member.poll().await?;
         if !records.is_empty() {
@@ -129,9 +130,9 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
     block_on(async {
         let client = connect(address, topic).await?;
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-        let (mut holder, mut other) = (member(&client, topic, 1), member(&client, topic, 1));
+        let (mut holder, mut other) = (new_share_consumer(&client, topic, 1), new_share_consumer(&client, topic, 1));
         send(&producer, topic, 0, HANDOFF_VALUE).await?;
-        let mut record = next(&mut holder).await?;
+        let mut record = poll_until_records(&mut holder).await?;
         let (mut counts, mut until) = (LoadStats::default(), None);
         while until.is_none_or(|until| now() < until) {
             let mut deliveries = 0;
@@ -151,11 +152,11 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
                     Ok(())
                 }
             };
-            let (ack, received) = tokio::join!(ack, next(&mut other));
+            let (ack, received) = tokio::join!(ack, poll_until_records(&mut other));
             ack?;
             record = received?;
             if ack_type == AcknowledgeType::Released && until.is_some() {
-                counts.add(HANDOFF_VALUE.len(), now() - started);
+                counts.record_request(HANDOFF_VALUE.len(), now() - started);
             }
             until.get_or_insert_with(|| now() + time);
             std::mem::swap(&mut holder, &mut other);

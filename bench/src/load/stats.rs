@@ -38,7 +38,7 @@ pub struct LoadStats {
 
 impl LoadStats {
     /// Records one request.
-    pub fn add(&mut self, bytes: usize, latency: Duration) {
+    pub fn record_request(&mut self, bytes: usize, latency: Duration) {
         self.bytes += bytes as u64;
         self.requests += 1;
         self.latencies_ns.push(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
@@ -92,7 +92,7 @@ mod tests {
     fn quantiles_use_sorted_latencies() {
         let mut counts = LoadStats::default();
         for micros in [30, 10, 20, 40] {
-            counts.add(1, Duration::from_micros(micros));
+            counts.record_request(1, Duration::from_micros(micros));
         }
         assert_eq!(counts.quantiles_us([0.0, 0.5, 0.99]), [10.0, 30.0, 40.0]);
         assert_eq!((counts.bytes, counts.requests), (4, 4));

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The record size in bytes.
-const RECORD: usize = 100;
+const RECORD_BYTES: usize = 100;
 
 /// The transactions of a round.
-pub struct Plan<'a> {
+pub struct TransactionLoadPlan<'a> {
     /// The topic. Records go to its partitions in turn.
     pub topic: &'a str,
     /// The number of partitions that each transaction writes a record to.
@@ -35,7 +35,7 @@ pub(super) fn block_on<T>(job: impl Future<Output = Result<T, Error>>) -> Result
 
 /// Transaction latencies.
 #[derive(Default)]
-pub struct Committed {
+pub struct TransactionStats {
     /// The time from the first record to the commit response.
     pub transactions: LoadStats,
     /// The time of the commit alone, when the records are already on disk.
@@ -43,7 +43,7 @@ pub struct Committed {
 }
 
 /// Commits transactions with one record per partition.
-pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
+pub fn commit_transactions(address: &str, plan: &TransactionLoadPlan<'_>) -> Result<TransactionStats, TestError> {
     block_on(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
         let mut producers = Vec::new();
@@ -58,14 +58,14 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
         let tasks = producers.into_iter().map(|producer| {
             let topic = Arc::clone(&topic);
             tokio::task::spawn_local(async move {
-                let mut committed = Committed::default();
+                let mut committed = TransactionStats::default();
                 while now() < until {
                     let started = now();
                     producer.begin_transaction()?;
                     for partition in 0..partitions {
                         let record = ProducerRecord {
                             partition: Some(partition),
-                            value: Some(&[b'x'; RECORD]),
+                            value: Some(&[b'x'; RECORD_BYTES]),
                             ..ProducerRecord::default()
                         };
                         producer.send(&topic, &record).await?;
@@ -73,13 +73,13 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
                     producer.flush().await?;
                     let flushed = now();
                     producer.commit().await?;
-                    committed.commit_stats.add(0, now() - flushed);
-                    committed.transactions.add(RECORD * partitions as usize, now() - started);
+                    committed.commit_stats.record_request(0, now() - flushed);
+                    committed.transactions.record_request(RECORD_BYTES * partitions as usize, now() - started);
                 }
-                Ok::<Committed, Error>(committed)
+                Ok::<TransactionStats, Error>(committed)
             })
         });
-        let mut all = Committed::default();
+        let mut all = TransactionStats::default();
         for task in tasks.collect::<Vec<_>>() {
             let done = task.await.map_err(|error| Error::Invalid(error.to_string()))??;
             all.transactions.merge(done.transactions);
@@ -101,7 +101,7 @@ pub fn fill_keyed_topic(address: &str, topic: &str, records: u64, keys: u64) -> 
             noise ^= noise >> 7;
             noise ^= noise << 17;
             let key = (noise % keys).to_be_bytes();
-            let mut value = [b'x'; RECORD];
+            let mut value = [b'x'; RECORD_BYTES];
             value[..8].copy_from_slice(&noise.to_be_bytes());
             let timestamp_ms = crate::wire::batch::wall_clock_ms();
             let record =

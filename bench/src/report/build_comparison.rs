@@ -6,7 +6,7 @@ use super::Report;
 use super::summary::headline_metrics;
 use super::text::format_number;
 use crate::context::{OTHER_BUILD, OTHER_BUILD_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
-use crate::metrics::{BenchMetric, BetterDirection, MEMORY, Row};
+use crate::metrics::{BenchMetric, BetterDirection, CaseResults, RESIDENT_MEMORY};
 use std::fmt::Write;
 
 /// The z-score for a two-sided 99% confidence interval.
@@ -20,8 +20,9 @@ pub fn write_section(run: &Report, out: &mut String) {
         for pair in [[THALWEG, OTHER_BUILD], [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE]] {
             let Some(main) = format_comparison(row, pair, first) else { continue };
             let cost = format_comparison(row, pair, second).unwrap_or_else(|| "-".to_owned());
-            let memory =
-                pair.map(|name| row.best(name, MEMORY.name).map_or_else(|| "-".to_owned(), format_number)).join(", ");
+            let memory = pair
+                .map(|name| row.best_value(name, RESIDENT_MEMORY.name).map_or_else(|| "-".to_owned(), format_number))
+                .join(", ");
             let (case, ours) = (&row.case, pair[0]);
             let _ =
                 writeln!(lines, "| {case} | {ours} | {} | {main} | {} | {cost} | {memory} |", first.name, second.name);
@@ -39,7 +40,7 @@ pub fn write_section(run: &Report, out: &mut String) {
 }
 
 /// Formats the ratio of a metric between two contestants, with its confidence interval and a verdict.
-fn format_comparison(row: &Row, pair: [&str; 2], metric: &BenchMetric) -> Option<String> {
+fn format_comparison(row: &CaseResults, pair: [&str; 2], metric: &BenchMetric) -> Option<String> {
     let [ours, other] = pair.map(|name| row.results_for(name).and_then(|results| results.metric(metric.name)));
     let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
     let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
@@ -65,18 +66,19 @@ fn median_confidence_interval(sorted: &[f64]) -> Option<(f64, f64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{OTHER_BUILD, Report, Row, THALWEG, write_section};
-    use crate::metrics::{ContestantResults, RoundMetrics, START};
+    use super::{CaseResults, OTHER_BUILD, Report, THALWEG, write_section};
+    use crate::metrics::{ContestantResults, RoundMetrics, TIME_TO_FIRST_RESPONSE};
 
     /// Renders the comparison section for simulated startup times. In each round, this build takes `factor(round)`
     /// times as long as the other build. Both builds get slower every round, to simulate a host that slows down.
-    fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
+    fn render_simulated_comparison(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
         let [mut ours, mut other] = [THALWEG, OTHER_BUILD].map(ContestantResults::new);
         for round in 1..=rounds {
-            ours.add(RoundMetrics::default().with(START, f64::from(round) * factor(round)));
-            other.add(RoundMetrics::default().with(START, f64::from(round)));
+            ours.add_round(RoundMetrics::default().with(TIME_TO_FIRST_RESPONSE, f64::from(round) * factor(round)));
+            other.add_round(RoundMetrics::default().with(TIME_TO_FIRST_RESPONSE, f64::from(round)));
         }
-        let row = Row { contests: vec![ours, other], ..Row::from_single_round("start", "start-empty", []) };
+        let row =
+            CaseResults { contests: vec![ours, other], ..CaseResults::from_single_round("start", "start-empty", []) };
         let mut page = String::new();
         write_section(&Report::from_rows(vec![row]), &mut page);
         page
@@ -84,10 +86,12 @@ mod tests {
 
     #[test]
     fn build_is_reported_better_or_worse_only_when_enough_rounds_agree() {
-        assert!(page(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
-        assert!(page(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
-        assert!(page(9, |round| if round == 4 { 0.9 } else { 1.1 }).contains("| 1.10 (0.90-1.10) |"));
-        assert!(page(6, |_| 1.1).contains("| 1.10 |"));
-        assert_eq!(page(0, |_| 1.1), "");
+        assert!(render_simulated_comparison(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
+        assert!(render_simulated_comparison(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
+        assert!(
+            render_simulated_comparison(9, |round| if round == 4 { 0.9 } else { 1.1 }).contains("| 1.10 (0.90-1.10) |")
+        );
+        assert!(render_simulated_comparison(6, |_| 1.1).contains("| 1.10 |"));
+        assert_eq!(render_simulated_comparison(0, |_| 1.1), "");
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::process::Command;
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Machine, versions and command.
 #[derive(Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl RunEnvironment {
 
     /// Inspects the machine before anything is started on it.
     pub fn detect(options: &Options) -> Result<RunEnvironment, TestError> {
-        let binary = external_tools::thalweg()?;
+        let binary = external_tools::thalweg_binary()?;
         let version = command_output(Command::new(&binary).arg("--version"));
         let mut describe = Command::new("git");
         describe
@@ -98,7 +98,7 @@ impl RunEnvironment {
 
 /// Returns a command's output, or "unknown" if it fails.
 fn command_output(command: &mut Command) -> String {
-    run(command, DEADLINE).map_or_else(|_| "unknown".to_owned(), |output| output.stdout_text().trim().to_owned())
+    run(command, COMMAND_TIMEOUT).map_or_else(|_| "unknown".to_owned(), |output| output.stdout_text().trim().to_owned())
 }
 
 /// Returns the system's default TCP congestion control algorithm. An algorithm that paces packets, such as BBR, makes

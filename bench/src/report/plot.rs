@@ -3,7 +3,7 @@
 use super::Report;
 use super::text::format_number;
 use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
-use crate::metrics::{BenchMetric, CPU_BYTES, CPU_REQUEST, P50, RATE, REQUESTS, START};
+use crate::metrics::{BYTE_RATE, BenchMetric, CPU_BYTES, CPU_REQUEST, P50, REQUEST_RATE, TIME_TO_FIRST_RESPONSE};
 use std::fmt::Write;
 
 /// A plot file that accompanies the page.
@@ -30,11 +30,11 @@ const COLORS: [(&str, &str); 4] =
     [(CEILING, "#9a9a9a"), (THALWEG, "#1768ac"), (THALWEG_PAGECACHE, "#76b5e8"), (KAFKA, "#e07a1f")];
 const LABEL_WIDTH: f64 = 210.0;
 const MAX_BAR_LENGTH: f64 = 520.0;
-const VALUES: f64 = 110.0;
+const VALUE_LABEL_WIDTH: f64 = 110.0;
 const BAR_HEIGHT: f64 = 13.0;
 const HEADER_HEIGHT: f64 = 56.0;
 
-const STREAMS: [&str; 9] = [
+const STREAMING_CASES: [&str; 9] = [
     "ingest-64k",
     "ingest-1k",
     "many-producers",
@@ -66,8 +66,8 @@ const DURABLE_CASES: [&str; 3] = ["durable-depth-1", "durable-depth-64", "durabl
 pub fn render_all(run: &Report) -> Vec<Plot> {
     let requests = [&PARTITION_CASES[..], &RPC_CASES[..]].concat();
     let plots = [
-        BarChart::from_report(run, "rate.svg", "Throughput, best round", false, &STREAMS, RATE),
-        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time per GB, best round", true, &STREAMS, CPU_BYTES),
+        BarChart::from_report(run, "rate.svg", "Throughput, best round", false, &STREAMING_CASES, BYTE_RATE),
+        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time per GB, best round", true, &STREAMING_CASES, CPU_BYTES),
         BarChart::from_report(
             run,
             "cpu-per-request.svg",
@@ -82,7 +82,7 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
             "1 KiB batches synced to disk before the response, best round",
             true,
             &DURABLE_CASES,
-            REQUESTS,
+            REQUEST_RATE,
         ),
         BarChart::from_report(
             run,
@@ -98,7 +98,7 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
             "Time from startup to the first response, best round",
             true,
             &STARTUP_CASES,
-            START,
+            TIME_TO_FIRST_RESPONSE,
         ),
     ];
     plots.into_iter().filter(|bars| !bars.groups.is_empty()).map(BarChart::draw).collect()
@@ -115,8 +115,8 @@ impl BarChart {
     ) -> BarChart {
         let mut groups = Vec::new();
         for case in cases {
-            let Some(row) = run.row(case) else { continue };
-            let best = |name: &String| row.best(name, metric.name).filter(|best| *best > 0.0);
+            let Some(row) = run.case_results(case) else { continue };
+            let best = |name: &String| row.best_value(name, metric.name).filter(|best| *best > 0.0);
             let names = row.contests.iter().map(|results| results.contestant.clone());
             let bars: Vec<_> = names.filter_map(|name| best(&name).map(|best| (name, best))).collect();
             if !bars.is_empty() {
@@ -129,7 +129,7 @@ impl BarChart {
     fn draw(self) -> Plot {
         let bars: usize = self.groups.iter().map(|(_, bars)| bars.len()).sum();
         let height = HEADER_HEIGHT + bars as f64 * BAR_HEIGHT + self.groups.len() as f64 * BAR_HEIGHT * 0.8 + 12.0;
-        let width = LABEL_WIDTH + MAX_BAR_LENGTH + VALUES;
+        let width = LABEL_WIDTH + MAX_BAR_LENGTH + VALUE_LABEL_WIDTH;
         let mut svg = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" font-family=\"sans-serif\" \
              font-size=\"11\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"

@@ -5,51 +5,52 @@ use super::Report;
 use super::text::format_number;
 use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use crate::metrics::{
-    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BenchMetric, CATCH_UP_RATE,
-    COMMIT_RATE, COMPACTION_CPU, COMPACTION_TIME, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FETCHES_GO,
-    FETCHES_JAVA, HANDSHAKE_RATE, IDLE, MEMORY, NEW_REPLICA_1X, NEW_REPLICA_20X, OFFSETS_LOAD_TIME, P50,
-    P99_UNDER_LOAD, RATE, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORDS, REQUESTS, Row, SLOWEST_PRODUCE,
-    SPACE_RECLAIM_TIME, START, START_CPU, TOPIC_CREATION_TIME,
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BYTE_RATE, BenchMetric,
+    CATCH_UP_RATE, COMMIT_RATE, COMPACTION_CPU, COMPACTION_TIME, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, CaseResults,
+    FRANZ_GO_FETCH_COUNT, HANDSHAKE_RATE, IDLE_CPU_USAGE, JAVA_FETCH_COUNT, MEMORY_PER_CONNECTION, OFFSETS_LOAD_TIME,
+    P50, P99_UNDER_LOAD, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORD_RATE, REPLICA_SYNC_TIME_1X_REMOTE,
+    REPLICA_SYNC_TIME_20X_REMOTE, REQUEST_RATE, RESIDENT_MEMORY, SLOWEST_PRODUCE, SPACE_RECLAIM_TIME, START_CPU,
+    TIME_TO_FIRST_RESPONSE, TOPIC_CREATION_TIME,
 };
 use std::fmt::Write;
 
 /// Each workload's headline metric and a second one, usually its cost.
 const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
-    ("ingest-64k", RATE, CPU_BYTES),
-    ("ingest-1k", REQUESTS, CPU_REQUEST),
-    ("many-producers", REQUESTS, CPU_REQUEST),
-    ("client-100B", RECORDS, CPU_RECORDS),
-    ("durable", REQUESTS, CPU_REQUEST),
-    ("tail-fetch", RATE, CPU_BYTES),
+    ("ingest-64k", BYTE_RATE, CPU_BYTES),
+    ("ingest-1k", REQUEST_RATE, CPU_REQUEST),
+    ("many-producers", REQUEST_RATE, CPU_REQUEST),
+    ("client-100B", RECORD_RATE, CPU_RECORDS),
+    ("durable", REQUEST_RATE, CPU_REQUEST),
+    ("tail-fetch", BYTE_RATE, CPU_BYTES),
     ("cold-beside-hot", P50, CPU_REQUEST),
     ("end-to-end", P50, CPU_REQUEST),
-    ("rpc", REQUESTS, CPU_REQUEST),
-    ("tiers", RATE, MEMORY),
-    ("tiers-replica", NEW_REPLICA_20X, NEW_REPLICA_1X),
-    ("tls", RATE, CPU_BYTES),
-    ("tls-idle", CONNECTION, CONNECTION),
+    ("rpc", REQUEST_RATE, CPU_REQUEST),
+    ("tiers", BYTE_RATE, RESIDENT_MEMORY),
+    ("tiers-replica", REPLICA_SYNC_TIME_20X_REMOTE, REPLICA_SYNC_TIME_1X_REMOTE),
+    ("tls", BYTE_RATE, CPU_BYTES),
+    ("tls-idle", MEMORY_PER_CONNECTION, MEMORY_PER_CONNECTION),
     ("tls-handshakes", P99_UNDER_LOAD, HANDSHAKE_RATE),
     ("acls", AUTHORIZE_TIME_MANY_ACLS, AUTHORIZE_TIME),
     ("quotas", RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION),
     ("groups", COMMIT_RATE, CPU_REQUEST),
-    ("offsets", OFFSETS_LOAD_TIME, MEMORY),
-    ("shares", RECORDS, CPU_RECORDS),
+    ("offsets", OFFSETS_LOAD_TIME, RESIDENT_MEMORY),
+    ("shares", RECORD_RATE, CPU_RECORDS),
     ("bystander", SLOWEST_PRODUCE, TOPIC_CREATION_TIME),
     ("deletion-space", SPACE_RECLAIM_TIME, SLOWEST_PRODUCE),
-    ("deletion", FETCHES_JAVA, FETCHES_GO),
-    ("transactions", REQUESTS, CPU_REQUEST),
+    ("deletion", JAVA_FETCH_COUNT, FRANZ_GO_FETCH_COUNT),
+    ("transactions", REQUEST_RATE, CPU_REQUEST),
     ("compaction", COMPACTION_TIME, COMPACTION_CPU),
-    ("partitions", REQUESTS, CPU_REQUEST),
-    ("start", START, START_CPU),
+    ("partitions", REQUEST_RATE, CPU_REQUEST),
+    ("start", TIME_TO_FIRST_RESPONSE, START_CPU),
     ("cluster-failover", ACK_GAP_AS_LEADER, ACK_GAP_AS_FOLLOWER),
     ("cluster-controller", TOPIC_CREATION_TIME, SLOWEST_PRODUCE),
-    ("cluster-ingest", RATE, CPU_BYTES),
+    ("cluster-ingest", BYTE_RATE, CPU_BYTES),
     ("cluster-catch-up", CATCH_UP_RATE, P99_UNDER_LOAD),
-    ("cluster-partitions", TOPIC_CREATION_TIME, IDLE),
+    ("cluster-partitions", TOPIC_CREATION_TIME, IDLE_CPU_USAGE),
 ];
 
 /// Returns the two [`HEADLINE_METRICS`] metrics for a case.
-pub fn headline_metrics(row: &Row) -> Option<(&'static BenchMetric, &'static BenchMetric)> {
+pub fn headline_metrics(row: &CaseResults) -> Option<(&'static BenchMetric, &'static BenchMetric)> {
     HEADLINE_METRICS.iter().find(|(workload, ..)| *workload == row.workload).map(|(_, first, second)| (first, second))
 }
 
@@ -66,7 +67,7 @@ pub fn write_section(run: &Report, out: &mut String) {
         let Some(ours) = [THALWEG, THALWEG_PAGECACHE].into_iter().find(|name| row.results_for(name).is_some()) else {
             continue;
         };
-        let best = row.best(ours, metric.name).map_or_else(|| "-".to_owned(), format_number);
+        let best = row.best_value(ours, metric.name).map_or_else(|| "-".to_owned(), format_number);
         let _ = write!(
             out,
             "| [{0}](#{1}) | {2}, {3} | {best} |",
@@ -84,8 +85,9 @@ pub fn write_section(run: &Report, out: &mut String) {
     out.push('\n');
 }
 
-fn format_ratio(row: &Row, ours: &str, metric: &BenchMetric, other: &str) -> String {
-    let ratio = row.best(ours, metric.name).zip(row.best(other, metric.name)).map(|(ours, other)| ours / other);
+fn format_ratio(row: &CaseResults, ours: &str, metric: &BenchMetric, other: &str) -> String {
+    let ratio =
+        row.best_value(ours, metric.name).zip(row.best_value(other, metric.name)).map(|(ours, other)| ours / other);
     ratio.filter(|ratio| ratio.is_finite()).map_or_else(|| "-".to_owned(), format_number)
 }
 
@@ -97,7 +99,7 @@ fn heading_anchor(case: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{HEADLINE_METRICS, write_section};
-    use crate::metrics::{CPU_BYTES, RATE, RoundMetrics, Row};
+    use crate::metrics::{BYTE_RATE, CPU_BYTES, CaseResults, RoundMetrics};
     use crate::report::Report;
 
     #[test]
@@ -109,10 +111,10 @@ mod tests {
 
     #[test]
     fn summary_row_has_ratios_to_ceiling_and_kafka() {
-        let measure = |rate, cpu| RoundMetrics::default().with(RATE, rate).with(CPU_BYTES, cpu);
+        let measure = |rate, cpu| RoundMetrics::default().with(BYTE_RATE, rate).with(CPU_BYTES, cpu);
         let round =
             [("ceiling", measure(500.0, 0.5)), ("thalweg", measure(400.0, 1.0)), ("kafka", measure(100.0, 4.0))];
-        let row = Row { seconds: 12.3, ..Row::from_single_round("ingest-64k", "ingest-64k", round) };
+        let row = CaseResults { seconds: 12.3, ..CaseResults::from_single_round("ingest-64k", "ingest-64k", round) };
         let mut page = String::new();
         write_section(&Report::from_rows(vec![row]), &mut page);
         let line = "| [ingest-64k](#ingest-64k) | rate, MB/s | 400 | 0.800 | 4.00 | CPU per GB | 2.00 | 0.250 | 12 s |";

@@ -10,10 +10,11 @@ mod topics;
 use super::Report;
 use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use crate::metrics::{
-    AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BenchMetric, COMMIT, COMPACTION_CPU, CONNECTION, CPU_BYTES, CPU_RECORDS,
-    CPU_REQUEST, FDATASYNC_P50, GROUP_COMMIT, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION, MEMORY, MetricSeries,
-    NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X, OFFSETS_LOAD_TIME, P50, P99, P99_E2E, P99_E2E_UNDER_LOAD,
-    P99_UNDER_LOAD, RATE, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORDS, REQUESTS, START,
+    AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BYTE_RATE, BenchMetric, COMMIT_LATENCY_P50, COMPACTION_CPU, CPU_BYTES,
+    CPU_RECORDS, CPU_REQUEST, FDATASYNC_P50, GROUP_COMMIT, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION,
+    MEMORY_PER_CONNECTION, MetricSeries, OFFSETS_LOAD_TIME, P50, P99, P99_E2E, P99_E2E_UNDER_LOAD, P99_UNDER_LOAD,
+    RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORD_RATE, REPLICA_SYNC_TIME_1X_REMOTE,
+    REPLICA_SYNC_TIME_5X_REMOTE, REPLICA_SYNC_TIME_20X_REMOTE, REQUEST_RATE, RESIDENT_MEMORY, TIME_TO_FIRST_RESPONSE,
 };
 
 /// The bound on a target's value.
@@ -65,10 +66,10 @@ pub fn all() -> impl Iterator<Item = &'static Target> {
 
 const SINGLE_NODE_TARGETS: &[Target] = &[
     target("ingest-64k", "64 KiB batches, acks=1: MB/s relative to the ceiling", AtLeast(0.6), |run| {
-        ratio(run, "ingest-64k", RATE, CEILING)
+        thalweg_ratio_to(run, "ingest-64k", BYTE_RATE, CEILING)
     }),
     target("ingest-64k", "same case: CPU per GB relative to the ceiling", AtMost(1.6), |run| {
-        ratio(run, "ingest-64k", CPU_BYTES, CEILING)
+        thalweg_ratio_to(run, "ingest-64k", CPU_BYTES, CEILING)
     }),
     target(
         "ingest-64k",
@@ -77,10 +78,10 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         |run| relative_overhead(run, "ingest-64k", CPU_BYTES),
     ),
     target("ingest-1k", "1 KiB batches, acks=1: batches/s relative to the ceiling", AtLeast(0.6), |run| {
-        ratio(run, "ingest-1k", REQUESTS, CEILING)
+        thalweg_ratio_to(run, "ingest-1k", REQUEST_RATE, CEILING)
     }),
     target("ingest-1k", "same case: CPU per batch relative to the ceiling", AtMost(2.0), |run| {
-        ratio(run, "ingest-1k", CPU_REQUEST, CEILING)
+        thalweg_ratio_to(run, "ingest-1k", CPU_REQUEST, CEILING)
     }),
     target(
         "ingest-1k",
@@ -89,10 +90,10 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         |run| relative_overhead(run, "ingest-1k", CPU_REQUEST),
     ),
     target("tail-fetch-1m-1", "1 MiB fetches: MB/s relative to the ceiling", AtLeast(0.8), |run| {
-        ratio(run, "tail-fetch-1m-1", RATE, CEILING)
+        thalweg_ratio_to(run, "tail-fetch-1m-1", BYTE_RATE, CEILING)
     }),
     target("tail-fetch-1m-1", "same case: CPU per GB relative to the ceiling", AtMost(1.5), |run| {
-        ratio(run, "tail-fetch-1m-1", CPU_BYTES, CEILING)
+        thalweg_ratio_to(run, "tail-fetch-1m-1", CPU_BYTES, CEILING)
     }),
     target(
         "tail-fetch-1m-1",
@@ -101,10 +102,10 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         |run| relative_overhead(run, "tail-fetch-1m-1", CPU_BYTES),
     ),
     target("tail-fetch-64k-1", "64 KiB fetches: MB/s relative to the ceiling", AtLeast(0.8), |run| {
-        ratio(run, "tail-fetch-64k-1", RATE, CEILING)
+        thalweg_ratio_to(run, "tail-fetch-64k-1", BYTE_RATE, CEILING)
     }),
     target("tail-fetch-64k-1", "same case: CPU per GB relative to the ceiling", AtMost(1.5), |run| {
-        ratio(run, "tail-fetch-64k-1", CPU_BYTES, CEILING)
+        thalweg_ratio_to(run, "tail-fetch-64k-1", CPU_BYTES, CEILING)
     }),
     target(
         "tail-fetch-64k-1",
@@ -113,7 +114,7 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         |run| relative_overhead(run, "tail-fetch-64k-1", CPU_BYTES),
     ),
     target("client-100B", "librdkafka, 100 B records: records/s relative to a null broker", AtLeast(0.8), |run| {
-        ratio(run, "client-100B", RECORDS, CEILING)
+        thalweg_ratio_to(run, "client-100B", RECORD_RATE, CEILING)
     }),
     target(
         "durable-depth-1",
@@ -121,36 +122,36 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         AtMost(2.0),
         |run| {
             Some(
-                run.best("durable-depth-1", THALWEG, P50.name)?
-                    / run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?,
+                run.best_value("durable-depth-1", THALWEG, P50.name)?
+                    / run.best_value("durable-depth-1", CEILING, FDATASYNC_P50.name)?,
             )
         },
     ),
     target("durable-depth-1", "same case: p50 relative to Kafka", AtMost(1.0), |run| {
-        ratio(run, "durable-depth-1", P50, KAFKA)
+        thalweg_ratio_to(run, "durable-depth-1", P50, KAFKA)
     }),
     target("durable-depth-64", "acks=all with fsync, 64 in flight: batches/s relative to Kafka", AtLeast(5.0), |run| {
-        ratio(run, "durable-depth-64", REQUESTS, KAFKA)
+        thalweg_ratio_to(run, "durable-depth-64", REQUEST_RATE, KAFKA)
     }),
     target(
         "durable-16-connections",
         "acks=all with fsync, 16 connections and partitions: batches/s relative to Kafka",
         AtLeast(5.0),
-        |run| ratio(run, "durable-16-connections", REQUESTS, KAFKA),
+        |run| thalweg_ratio_to(run, "durable-16-connections", REQUEST_RATE, KAFKA),
     ),
     target(
         "durable-1000-partitions",
         "acks=all with fsync, 1,000 partitions per request: p50 relative to one write-ahead log commit",
         AtMost(3.0),
-        |run| ratio(run, "durable-1000-partitions", P50, CEILING),
+        |run| thalweg_ratio_to(run, "durable-1000-partitions", P50, CEILING),
     ),
     target(
         "end-to-end-busy-pagecache",
         "end to end, one at a time, pagecache: p50 relative to the ceiling",
         AtMost(3.0),
         |run| {
-            let ours = run.best("end-to-end-busy-pagecache", THALWEG_PAGECACHE, P50.name)?;
-            Some(ours / run.best("end-to-end-busy-pagecache", CEILING, P50.name)?)
+            let ours = run.best_value("end-to-end-busy-pagecache", THALWEG_PAGECACHE, P50.name)?;
+            Some(ours / run.best_value("end-to-end-busy-pagecache", CEILING, P50.name)?)
         },
     ),
     target(
@@ -158,29 +159,29 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         "end to end, one at a time, fsync: p50 relative to 1.5 fdatasyncs + 3 times the ceiling's page cache p50",
         AtMost(1.0),
         |run| {
-            let fdatasync = run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?;
-            let ceiling = run.best("end-to-end-busy-pagecache", CEILING, P50.name)?;
-            Some(run.best("end-to-end-busy-fsync", THALWEG, P50.name)? / (1.5 * fdatasync + 3.0 * ceiling))
+            let fdatasync = run.best_value("durable-depth-1", CEILING, FDATASYNC_P50.name)?;
+            let ceiling = run.best_value("end-to-end-busy-pagecache", CEILING, P50.name)?;
+            Some(run.best_value("end-to-end-busy-fsync", THALWEG, P50.name)? / (1.5 * fdatasync + 3.0 * ceiling))
         },
     ),
     target(
         "tls-ingest-64k",
         "64 KiB batches over TLS 1.3: MB/s relative to the ceiling with rustls",
         AtLeast(0.8),
-        |run| ratio(run, "tls-ingest-64k", RATE, CEILING),
+        |run| thalweg_ratio_to(run, "tls-ingest-64k", BYTE_RATE, CEILING),
     ),
     target("tls-ingest-64k", "same case: CPU per GB relative to Kafka", AtMost(0.25), |run| {
-        ratio(run, "tls-ingest-64k", CPU_BYTES, KAFKA)
+        thalweg_ratio_to(run, "tls-ingest-64k", CPU_BYTES, KAFKA)
     }),
     target("tls-fetch-1m-1", "fetch over TLS 1.3: MB/s relative to the ceiling with rustls", AtLeast(0.8), |run| {
-        ratio(run, "tls-fetch-1m-1", RATE, CEILING)
+        thalweg_ratio_to(run, "tls-fetch-1m-1", BYTE_RATE, CEILING)
     }),
     target("tls-fetch-1m-1", "same case: CPU per GB relative to Kafka", AtMost(0.25), |run| {
-        ratio(run, "tls-fetch-1m-1", CPU_BYTES, KAFKA)
+        thalweg_ratio_to(run, "tls-fetch-1m-1", CPU_BYTES, KAFKA)
     }),
     target("acls-10000", "authorization check: extra ns with 10,000 ACLs", AtMost(1_000.0), |run| {
-        let few = run.best("acls-10000", THALWEG, AUTHORIZE_TIME.name)?;
-        Some(run.best("acls-10000", THALWEG, AUTHORIZE_TIME_MANY_ACLS.name)? - few)
+        let few = run.best_value("acls-10000", THALWEG, AUTHORIZE_TIME.name)?;
+        Some(run.best_value("acls-10000", THALWEG, AUTHORIZE_TIME_MANY_ACLS.name)? - few)
     }),
     target(
         "quotas",
@@ -189,69 +190,74 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         |run| {
             let of = [RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION];
             of.iter()
-                .map(|figure| run.best("quotas", THALWEG, figure.name))
+                .map(|figure| run.best_value("quotas", THALWEG, figure.name))
                 .try_fold(0.0, |worst, off| Some(off?.max(worst)))
         },
     ),
     target("tls-idle-10000", "10,000 idle TLS connections: KiB each", AtMost(60.0), |run| {
-        run.best("tls-idle-10000", THALWEG, CONNECTION.name)
+        run.best_value("tls-idle-10000", THALWEG, MEMORY_PER_CONNECTION.name)
     }),
     target(
         "tls-handshakes-1000",
         "1,000 TLS handshakes per second: acks=all p99 relative to its p99 without them",
         AtMost(2.0),
         |run| {
-            let quiet = run.best("tls-handshakes-1000", THALWEG, P99.name)?;
-            Some(run.best("tls-handshakes-1000", THALWEG, P99_UNDER_LOAD.name)? / quiet)
+            let quiet = run.best_value("tls-handshakes-1000", THALWEG, P99.name)?;
+            Some(run.best_value("tls-handshakes-1000", THALWEG, P99_UNDER_LOAD.name)? / quiet)
         },
     ),
     target(
         "transactions-1",
         "transactions over ten partitions, one producer: transactions/s relative to Kafka",
         AtLeast(5.0),
-        |run| ratio(run, "transactions-1", REQUESTS, KAFKA),
+        |run| thalweg_ratio_to(run, "transactions-1", REQUEST_RATE, KAFKA),
     ),
     target("transactions-1", "same case: commit p50 relative to one acks=all batch", AtMost(2.0), |run| {
         Some(
-            run.best("transactions-1", THALWEG, COMMIT.name)?
-                / run.best("transactions-1", THALWEG, GROUP_COMMIT.name)?,
+            run.best_value("transactions-1", THALWEG, COMMIT_LATENCY_P50.name)?
+                / run.best_value("transactions-1", THALWEG, GROUP_COMMIT.name)?,
         )
     }),
     target("transactions-100", "same case with 100 producers: transactions/s relative to Kafka", AtLeast(5.0), |run| {
-        ratio(run, "transactions-100", REQUESTS, KAFKA)
+        thalweg_ratio_to(run, "transactions-100", REQUEST_RATE, KAFKA)
     }),
     target("compaction", "compacting 1 GB with a million keys: CPU relative to Kafka", AtMost(0.25), |run| {
-        ratio(run, "compaction", COMPACTION_CPU, KAFKA)
+        thalweg_ratio_to(run, "compaction", COMPACTION_CPU, KAFKA)
     }),
     target("compaction", "same case: memory relative to Kafka", AtMost(0.5), |run| {
-        ratio(run, "compaction", MEMORY, KAFKA)
+        thalweg_ratio_to(run, "compaction", RESIDENT_MEMORY, KAFKA)
     }),
     target(
         "compaction",
         "same case: p99 of a concurrent producer relative to its p99 without compaction",
         AtMost(1.5),
-        |run| Some(run.best("compaction", THALWEG, P99_UNDER_LOAD.name)? / run.best("compaction", THALWEG, P99.name)?),
+        |run| {
+            Some(
+                run.best_value("compaction", THALWEG, P99_UNDER_LOAD.name)?
+                    / run.best_value("compaction", THALWEG, P99.name)?,
+            )
+        },
     ),
     target("shares-1", "a share group with one member: CPU per record relative to Kafka", AtMost(0.2), |run| {
-        ratio(run, "shares-1", CPU_RECORDS, KAFKA)
+        thalweg_ratio_to(run, "shares-1", CPU_RECORDS, KAFKA)
     }),
     target("shares-10", "a share group with 10 members: CPU per record relative to Kafka", AtMost(0.2), |run| {
-        ratio(run, "shares-10", CPU_RECORDS, KAFKA)
+        thalweg_ratio_to(run, "shares-10", CPU_RECORDS, KAFKA)
     }),
     target("shares-100", "a share group with 100 members: CPU per record relative to Kafka", AtMost(0.2), |run| {
-        ratio(run, "shares-100", CPU_RECORDS, KAFKA)
+        thalweg_ratio_to(run, "shares-100", CPU_RECORDS, KAFKA)
     }),
     target("shares-released", "a released record reaches another member: p99 in us", AtMost(20_000.0), |run| {
-        run.best("shares-released", THALWEG, P99.name)
+        run.best_value("shares-released", THALWEG, P99.name)
     }),
     target(
         "tiers-read",
         "reading from tiered storage: MB/s relative to reading the store directly",
         AtLeast(0.7),
-        |run| ratio(run, "tiers-read", RATE, CEILING),
+        |run| thalweg_ratio_to(run, "tiers-read", BYTE_RATE, CEILING),
     ),
     target("tiers-read", "same case: median node memory in MiB", AtMost(64.0), |run| {
-        thalweg_series(run, "tiers-read", MEMORY).map(MetricSeries::median)
+        thalweg_series(run, "tiers-read", RESIDENT_MEMORY).map(MetricSeries::median)
     }),
     target(
         "tiers-read",
@@ -280,61 +286,64 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
         "a new replica of a tiered topic: worst time until it is in sync, in ms",
         AtMost(10_000.0),
         |run| {
-            let of = [NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X];
-            of.iter().try_fold(0.0, |worst, figure| Some(run.best("tiers-replica", THALWEG, figure.name)?.max(worst)))
+            let of = [REPLICA_SYNC_TIME_1X_REMOTE, REPLICA_SYNC_TIME_5X_REMOTE, REPLICA_SYNC_TIME_20X_REMOTE];
+            of.iter()
+                .try_fold(0.0, |worst, figure| Some(run.best_value("tiers-replica", THALWEG, figure.name)?.max(worst)))
         },
     ),
     target("offsets", "a million committed offsets: ms from startup until they are loaded", AtMost(1000.0), |run| {
-        run.best("offsets", THALWEG, OFFSETS_LOAD_TIME.name)
+        run.best_value("offsets", THALWEG, OFFSETS_LOAD_TIME.name)
     }),
-    target("start-empty", "an empty node: MiB", AtMost(20.0), |run| run.best("start-empty", THALWEG, MEMORY.name)),
+    target("start-empty", "an empty node: MiB", AtMost(20.0), |run| {
+        run.best_value("start-empty", THALWEG, RESIDENT_MEMORY.name)
+    }),
     target("start-empty", "an empty node: ms to its first response", AtMost(30.0), |run| {
-        run.best("start-empty", THALWEG, START.name)
+        run.best_value("start-empty", THALWEG, TIME_TO_FIRST_RESPONSE.name)
     }),
     target("start-10000", "10,000 partitions after a clean shutdown: ms to the first response", AtMost(500.0), |run| {
-        run.best("start-10000", THALWEG, START.name)
+        run.best_value("start-10000", THALWEG, TIME_TO_FIRST_RESPONSE.name)
     }),
     target("start-10000", "10,000 idle partitions: KiB each", AtMost(6.0), |run| {
-        let crowded = run.best("start-10000", THALWEG, MEMORY.name)?;
-        Some((crowded - run.best("start-empty", THALWEG, MEMORY.name)?) * 1024.0 / 10_000.0)
+        let crowded = run.best_value("start-10000", THALWEG, RESIDENT_MEMORY.name)?;
+        Some((crowded - run.best_value("start-empty", THALWEG, RESIDENT_MEMORY.name)?) * 1024.0 / 10_000.0)
     }),
     target(
         "partitions-5000",
         "batches spread over 5,000 partitions: CPU per batch relative to a single partition",
         AtMost(4.0),
         |run| {
-            let many = run.best("partitions-5000", THALWEG, CPU_REQUEST.name)?;
-            Some(many / run.best("partitions-1", THALWEG, CPU_REQUEST.name)?)
+            let many = run.best_value("partitions-5000", THALWEG, CPU_REQUEST.name)?;
+            Some(many / run.best_value("partitions-1", THALWEG, CPU_REQUEST.name)?)
         },
     ),
 ];
 
 fn thalweg_series<'a>(run: &'a Report, case: &str, metric: BenchMetric) -> Option<&'a MetricSeries> {
-    run.row(case)?.results_for(THALWEG)?.metric(metric.name)
+    run.case_results(case)?.results_for(THALWEG)?.metric(metric.name)
 }
 
-fn ratio(run: &Report, case: &str, metric: BenchMetric, other: &str) -> Option<f64> {
-    Some(run.best(case, THALWEG, metric.name)? / run.best(case, other, metric.name)?)
+fn thalweg_ratio_to(run: &Report, case: &str, metric: BenchMetric, other: &str) -> Option<f64> {
+    Some(run.best_value(case, THALWEG, metric.name)? / run.best_value(case, other, metric.name)?)
 }
 
 /// Returns `(thalweg - ceiling) / (kafka - ceiling)` for a cost metric: Thalweg's overhead over the minimal reference
 /// broker, as a fraction of Kafka's overhead.
 fn relative_overhead(run: &Report, case: &str, metric: BenchMetric) -> Option<f64> {
-    let ceiling = run.best(case, CEILING, metric.name)?;
-    let ours = run.best(case, THALWEG, metric.name)? - ceiling;
-    Some(ours.max(0.0) / (run.best(case, KAFKA, metric.name)? - ceiling))
+    let ceiling = run.best_value(case, CEILING, metric.name)?;
+    let ours = run.best_value(case, THALWEG, metric.name)? - ceiling;
+    Some(ours.max(0.0) / (run.best_value(case, KAFKA, metric.name)? - ceiling))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Bound, relative_overhead, target};
-    use crate::metrics::{CPU_BYTES, RoundMetrics, Row};
+    use crate::metrics::{CPU_BYTES, CaseResults, RoundMetrics};
     use crate::report::Report;
-    use crate::workloads::{self, Entry};
+    use crate::workloads::{self, WorkloadCase};
 
     fn report_with(values: [(&str, f64); 3]) -> Report {
         let round = values.map(|(contestant, value)| (contestant, RoundMetrics::default().with(CPU_BYTES, value)));
-        Report::from_rows(vec![Row::from_single_round("ingest-64k", "ingest-64k", round)])
+        Report::from_rows(vec![CaseResults::from_single_round("ingest-64k", "ingest-64k", round)])
     }
 
     #[test]
@@ -359,43 +368,64 @@ mod tests {
     fn every_case_that_a_target_names_exists() {
         // With every case and every metric present, every target must be evaluated.
         use crate::metrics::*;
-        let transfers =
-            [CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FDATASYNC_P50, MEMORY, P50, P99, RATE, RECORDS, REQUESTS, START];
+        let transfers = [
+            CPU_BYTES,
+            CPU_RECORDS,
+            CPU_REQUEST,
+            FDATASYNC_P50,
+            RESIDENT_MEMORY,
+            P50,
+            P99,
+            BYTE_RATE,
+            RECORD_RATE,
+            REQUEST_RATE,
+            TIME_TO_FIRST_RESPONSE,
+        ];
         let all = [
             &transfers[..],
             &[
                 COMPACTION_CPU,
-                COMMIT,
+                COMMIT_LATENCY_P50,
                 GROUP_COMMIT,
-                CONNECTION,
+                MEMORY_PER_CONNECTION,
                 AUTHORIZE_TIME,
                 AUTHORIZE_TIME_MANY_ACLS,
                 OFFSETS_LOAD_TIME,
                 P99_UNDER_LOAD,
             ],
             &[RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION],
-            &[NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X, P99_E2E, P99_E2E_UNDER_LOAD],
+            &[
+                REPLICA_SYNC_TIME_1X_REMOTE,
+                REPLICA_SYNC_TIME_5X_REMOTE,
+                REPLICA_SYNC_TIME_20X_REMOTE,
+                P99_E2E,
+                P99_E2E_UNDER_LOAD,
+            ],
             &[SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT],
-            &[SPACE_RECLAIM_TIME, DELETED_OPEN, FETCHES_JAVA, FETCHES_GO],
+            &[SPACE_RECLAIM_TIME, DELETED_OPEN, JAVA_FETCH_COUNT, FRANZ_GO_FETCH_COUNT],
             &[
                 ACK_GAP_AS_LEADER,
                 ACK_GAP_AS_FOLLOWER,
-                ERRORS,
+                FAILED_RECORDS,
                 TOPIC_CREATION_TIME,
                 CATCH_UP_RATE,
                 LEADER_FAILOVER_TIME,
-                IDLE,
+                IDLE_CPU_USAGE,
             ],
         ]
         .concat();
         let measure = || all.iter().fold(RoundMetrics::default(), |measure, metric| measure.with(*metric, 1.0));
-        let row = |entry: Entry| {
+        let row = |entry: WorkloadCase| {
             let round = ["ceiling", "thalweg", "thalweg pagecache", "kafka"].map(|contestant| (contestant, measure()));
-            Row::from_single_round(entry.workload, &entry.case, round)
+            CaseResults::from_single_round(entry.workload, &entry.case, round)
         };
         let run = Report::from_rows(workloads::all().into_iter().map(row).collect());
         for target in super::all() {
-            assert!((target.value)(&run).is_some() && run.row(target.case).is_some(), "{}", target.description);
+            assert!(
+                (target.value)(&run).is_some() && run.case_results(target.case).is_some(),
+                "{}",
+                target.description
+            );
         }
     }
 }

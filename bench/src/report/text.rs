@@ -1,10 +1,10 @@
 //! Formats a case for the terminal: each contestant's median, best and range, and the ratios of the best rounds.
 
 use crate::context::{CEILING, KAFKA};
-use crate::metrics::{MetricSeries, Row};
+use crate::metrics::{CaseResults, MetricSeries};
 
 /// Prints one case.
-pub fn print(row: &Row) {
+pub fn print(row: &CaseResults) {
     println!("  {} [{}]", row.load, row.promise);
     for (name, unit) in metric_names_and_units(row) {
         for results in &row.contests {
@@ -17,7 +17,7 @@ pub fn print(row: &Row) {
 }
 
 /// Returns the names and units of all metrics of a case, in order of appearance.
-pub fn metric_names_and_units(row: &Row) -> Vec<(String, String)> {
+pub fn metric_names_and_units(row: &CaseResults) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     for series in row.contests.iter().flat_map(|series_results| &series_results.figures) {
         if !found.iter().any(|(name, _)| *name == series.name) {
@@ -39,10 +39,10 @@ pub fn format_series(series: &MetricSeries) -> String {
     )
 }
 
-fn format_ratios(row: &Row, contestant: &str, metric: &str) -> String {
+fn format_ratios(row: &CaseResults, contestant: &str, metric: &str) -> String {
     let mut text = String::new();
     for other in [CEILING, KAFKA].into_iter().filter(|other| *other != contestant && contestant != CEILING) {
-        if let (Some(this), Some(that)) = (row.best(contestant, metric), row.best(other, metric))
+        if let (Some(this), Some(that)) = (row.best_value(contestant, metric), row.best_value(other, metric))
             && that > 0.0
         {
             text += &format!("  {} x {other}", format_number(this / that));

@@ -1,15 +1,15 @@
 //! Record batches (v2): encoded once before timing starts, and iterated when they are fetched.
 
-use super::{int32, int64};
+use super::{read_i32_at, read_i64_at};
 use conformance::error::{TestError, ensure};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The size of a batch header.
-pub const HEADER: usize = 61;
+pub const BATCH_HEADER_BYTES: usize = 61;
 /// The position from which the checksum is computed.
 const CRC_DATA_START: usize = 21;
 
-fn varint(out: &mut Vec<u8>, value: i64) {
+fn write_varint(out: &mut Vec<u8>, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while zigzag >= 0x80 {
         out.push((zigzag as u8) | 0x80);
@@ -19,30 +19,30 @@ fn varint(out: &mut Vec<u8>, value: i64) {
 }
 
 /// Builds a batch of about `bytes` bytes, with incompressible values of `record` bytes and no producer ID.
-pub fn batch(bytes: usize, record: usize) -> Vec<u8> {
+pub fn batch_of_size(bytes: usize, record: usize) -> Vec<u8> {
     // A record needs 10 bytes in addition to its value, if the value has 64 bytes or more.
     let one = record + 10;
-    records(((bytes - HEADER.min(bytes) + one / 2) / one).max(1), record)
+    batch_with_record_count(((bytes - BATCH_HEADER_BYTES.min(bytes) + one / 2) / one).max(1), record)
 }
 
 /// Builds a batch of `count` records.
-pub fn records(count: usize, record: usize) -> Vec<u8> {
-    let mut out = vec![0; HEADER];
+pub fn batch_with_record_count(count: usize, record: usize) -> Vec<u8> {
+    let mut out = vec![0; BATCH_HEADER_BYTES];
     let mut noise = 0x2545_f491_4f6c_dd1d_u64;
     for index in 0..count {
         let mut body = vec![0];
-        varint(&mut body, 0);
-        varint(&mut body, index as i64);
-        varint(&mut body, -1);
-        varint(&mut body, record as i64);
+        write_varint(&mut body, 0);
+        write_varint(&mut body, index as i64);
+        write_varint(&mut body, -1);
+        write_varint(&mut body, record as i64);
         for _ in 0..record {
             noise ^= noise << 13;
             noise ^= noise >> 7;
             noise ^= noise << 17;
             body.push(noise as u8);
         }
-        varint(&mut body, 0);
-        varint(&mut out, body.len() as i64);
+        write_varint(&mut body, 0);
+        write_varint(&mut out, body.len() as i64);
         out.extend_from_slice(&body);
     }
     let length = (out.len() - 12) as i32;
@@ -53,7 +53,7 @@ pub fn records(count: usize, record: usize) -> Vec<u8> {
     out[27..35].copy_from_slice(&now);
     out[35..43].copy_from_slice(&now);
     out[43..57].copy_from_slice(&[0xff; 14]);
-    out[57..HEADER].copy_from_slice(&(count as i32).to_be_bytes());
+    out[57..BATCH_HEADER_BYTES].copy_from_slice(&(count as i32).to_be_bytes());
     let crc = crc32c::crc32c(&out[CRC_DATA_START..]);
     out[17..CRC_DATA_START].copy_from_slice(&crc.to_be_bytes());
     out
@@ -67,7 +67,7 @@ pub fn wall_clock_ms() -> i64 {
 }
 
 /// A batch in a log.
-pub struct View<'a> {
+pub struct BatchView<'a> {
     /// The offset of the first record.
     pub base: i64,
     /// The offset after the last record.
@@ -78,10 +78,10 @@ pub struct View<'a> {
     pub bytes: &'a [u8],
 }
 
-impl View<'_> {
+impl BatchView<'_> {
     /// Returns the stored checksum.
     pub fn crc(&self) -> u32 {
-        int32(self.bytes, 17).unwrap_or(0).cast_unsigned()
+        read_i32_at(self.bytes, 17).unwrap_or(0).cast_unsigned()
     }
 
     /// Returns whether the batch's bytes match its checksum.
@@ -91,13 +91,13 @@ impl View<'_> {
 }
 
 /// Returns the complete batch at the start of `records`, if there is one.
-pub fn first_batch(records: &[u8]) -> Option<View<'_>> {
-    let (base, length) = (int64(records, 0)?, int32(records, 8)?);
+pub fn first_batch(records: &[u8]) -> Option<BatchView<'_>> {
+    let (base, length) = (read_i64_at(records, 0)?, read_i32_at(records, 8)?);
     let bytes = records.get(..12 + usize::try_from(length).ok()?)?;
-    if bytes.len() < HEADER {
+    if bytes.len() < BATCH_HEADER_BYTES {
         return None;
     }
-    Some(View { base, next: base + i64::from(int32(bytes, 23)?) + 1, count: int32(bytes, 57)?, bytes })
+    Some(BatchView { base, next: base + i64::from(read_i32_at(bytes, 23)?) + 1, count: read_i32_at(bytes, 57)?, bytes })
 }
 
 /// Calls `each` for every complete batch in the fetched records, and returns the offset that follows the last batch.
@@ -106,7 +106,7 @@ pub fn first_batch(records: &[u8]) -> Option<View<'_>> {
 pub fn for_each_batch(
     records: &[u8],
     from: i64,
-    mut each: impl FnMut(&View<'_>) -> Result<(), TestError>,
+    mut each: impl FnMut(&BatchView<'_>) -> Result<(), TestError>,
 ) -> Result<i64, TestError> {
     let (mut at, mut offset) = (0, from);
     while let Some(view) = first_batch(&records[at..]) {
@@ -122,11 +122,11 @@ pub fn for_each_batch(
 
 #[cfg(test)]
 mod tests {
-    use super::{batch, first_batch, for_each_batch};
+    use super::{batch_of_size, first_batch, for_each_batch};
 
     #[test]
     fn batch_has_correct_length_count_and_crc() {
-        let bytes = batch(1 << 10, 100);
+        let bytes = batch_of_size(1 << 10, 100);
         let view = first_batch(&bytes).expect("whole");
         assert_eq!((view.base, view.next, view.count, view.bytes.len()), (0, 9, 9, bytes.len()));
         assert!(view.has_valid_crc());
@@ -134,13 +134,13 @@ mod tests {
 
     #[test]
     fn batch_of_64_kib_fits_in_fetch_of_64_kib() {
-        let length = batch(64 << 10, 100).len();
+        let length = batch_of_size(64 << 10, 100).len();
         assert!((65_000..=64 << 10).contains(&length), "{length}");
     }
 
     #[test]
     fn for_each_batch_ignores_incomplete_trailing_batch() {
-        let one = batch(1 << 10, 100);
+        let one = batch_of_size(1 << 10, 100);
         let mut two = one.clone();
         two[..8].copy_from_slice(&9_i64.to_be_bytes());
         let log = [one.as_slice(), &two, &two[..30]].concat();
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn gap_duplicate_batch_and_corruption_are_detected() {
-        let one = batch(1 << 10, 100);
+        let one = batch_of_size(1 << 10, 100);
         assert!(
             for_each_batch(&[one.clone(), one.clone()].concat(), 0, |_| Ok(())).is_err(),
             "a second batch at offset 0 should be rejected"

@@ -26,7 +26,7 @@ const CREATE_PARTITIONS: Api = Api(37, 1);
 const DESCRIBE_QUORUM: Api = Api(55, 0);
 
 /// Encodes a request with correlation ID 0, which the sender overwrites.
-fn request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
+fn encode_request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut out = Writer(vec![0; 4]);
     out.i16(api.0).i16(api.1).i32(0).string(CLIENT_ID);
     body(&mut out);
@@ -35,8 +35,8 @@ fn request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
 
 /// Encodes a Produce v7 with one batch for each of these partitions.
 pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item = i32>, batch: &[u8]) -> Vec<u8> {
-    request(&PRODUCE, |out| {
-        out.null().i16(acks).i32(30_000).count(1).string(topic).count(partitions.len());
+    encode_request(&PRODUCE, |out| {
+        out.null_string().i16(acks).i32(30_000).array_length(1).string(topic).array_length(partitions.len());
         for partition in partitions {
             out.i32(partition).bytes(batch);
         }
@@ -45,19 +45,19 @@ pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item =
 
 /// Encodes a sessionless Fetch v11 for one partition, which waits up to 500 ms for the first byte.
 pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8> {
-    request(&FETCH, |out| {
+    encode_request(&FETCH, |out| {
         out.i32(-1).i32(500).i32(1).i32(max_bytes).i8(0).i32(0).i32(-1);
-        out.count(1).string(topic).count(1);
+        out.array_length(1).string(topic).array_length(1);
         out.i32(partition).i32(-1).i64(offset).i64(-1).i32(max_bytes);
-        out.count(0).string("");
+        out.array_length(0).string("");
     })
 }
 
 /// Encodes a Metadata v4 for these topics, without auto-creation. With no topics, it is the smallest request that
 /// clients routinely send.
 pub fn metadata(topics: &[&str]) -> Vec<u8> {
-    request(&METADATA, |out| {
-        out.count(topics.len());
+    encode_request(&METADATA, |out| {
+        out.array_length(topics.len());
         topics.iter().for_each(|topic| {
             out.string(topic);
         });
@@ -67,8 +67,8 @@ pub fn metadata(topics: &[&str]) -> Vec<u8> {
 
 /// Encodes a CreateTopics v4 for one topic with replication factor 1.
 pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Vec<u8> {
-    request(&CREATE_TOPICS, |out| {
-        out.count(1).string(topic).i32(partitions).i16(1).count(0).count(configs.len());
+    encode_request(&CREATE_TOPICS, |out| {
+        out.array_length(1).string(topic).i32(partitions).i16(1).array_length(0).array_length(configs.len());
         for (key, value) in configs {
             out.string(key).string(value);
         }
@@ -78,21 +78,21 @@ pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> V
 
 /// Encodes a CreatePartitions v1 that grows one topic to `partitions` partitions.
 pub fn create_partitions(topic: &str, partitions: i32) -> Vec<u8> {
-    request(&CREATE_PARTITIONS, |out| {
-        out.count(1).string(topic).i32(partitions).i32(-1).i32(60_000).i8(0);
+    encode_request(&CREATE_PARTITIONS, |out| {
+        out.array_length(1).string(topic).i32(partitions).i32(-1).i32(60_000).i8(0);
     })
 }
 
 /// Encodes a DeleteTopics v3 for one topic.
 pub fn delete_topic(topic: &str) -> Vec<u8> {
-    request(&DELETE_TOPICS, |out| {
-        out.count(1).string(topic).i32(60_000);
+    encode_request(&DELETE_TOPICS, |out| {
+        out.array_length(1).string(topic).i32(60_000);
     })
 }
 
 /// Encodes a FindCoordinator v1 for a group.
 pub fn find_coordinator(group: &str) -> Vec<u8> {
-    request(&FIND_COORDINATOR, |out| {
+    encode_request(&FIND_COORDINATOR, |out| {
         out.string(group).i8(0);
     })
 }
@@ -100,17 +100,17 @@ pub fn find_coordinator(group: &str) -> Vec<u8> {
 /// Encodes a JoinGroup v3 request for a consumer that offers one protocol. The protocol metadata is a placeholder,
 /// because the other members of the group are also load generators.
 pub fn join_group(group: &str, member: &str) -> Vec<u8> {
-    request(&JOIN_GROUP, |out| {
+    encode_request(&JOIN_GROUP, |out| {
         out.string(group).i32(30_000).i32(30_000).string(member).string("consumer");
         // The protocol metadata is an empty v0 subscription: zeros for the version, topic count and user data length.
-        out.count(1).string("range").bytes(&[0; 10]);
+        out.array_length(1).string("range").bytes(&[0; 10]);
     })
 }
 
 /// Encodes a SyncGroup v2, with the leader's assignments or none.
 pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(String, Vec<u8>)]) -> Vec<u8> {
-    request(&SYNC_GROUP, |out| {
-        out.string(group).i32(generation).string(member).count(assignments.len());
+    encode_request(&SYNC_GROUP, |out| {
+        out.string(group).i32(generation).string(member).array_length(assignments.len());
         for (member, assignment) in assignments {
             out.string(member).bytes(assignment);
         }
@@ -119,7 +119,7 @@ pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(St
 
 /// Encodes a Heartbeat v2.
 pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
-    request(&HEARTBEAT, |out| {
+    encode_request(&HEARTBEAT, |out| {
         out.string(group).i32(generation).string(member);
     })
 }
@@ -138,35 +138,35 @@ pub fn offset_commit_all(
     partitions: i32,
     offset: i64,
 ) -> Vec<u8> {
-    request(&OFFSET_COMMIT, |out| {
-        out.string(group).i32(generation).string(member).count(1).string(topic).i32(partitions);
+    encode_request(&OFFSET_COMMIT, |out| {
+        out.string(group).i32(generation).string(member).array_length(1).string(topic).i32(partitions);
         for partition in 0..partitions {
-            out.i32(partition).i64(offset).null();
+            out.i32(partition).i64(offset).null_string();
         }
     })
 }
 
 /// Encodes an OffsetFetch v5 for one partition.
 pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> Vec<u8> {
-    request(&OFFSET_FETCH, |out| {
-        out.string(group).count(1).string(topic).count(1).i32(partition);
+    encode_request(&OFFSET_FETCH, |out| {
+        out.string(group).array_length(1).string(topic).array_length(1).i32(partition);
     })
 }
 
 /// Encodes a DescribeQuorum v0 for the metadata partition.
 pub fn describe_quorum() -> Vec<u8> {
-    const LOG: &str = "__cluster_metadata";
+    const METADATA_TOPIC: &str = "__cluster_metadata";
     // Compact arrays and strings encode their length as the actual length plus one.
-    request(&DESCRIBE_QUORUM, |out| {
-        out.i8(0).i8(2).i8(LOG.len() as i8 + 1);
-        out.0.extend_from_slice(LOG.as_bytes());
+    encode_request(&DESCRIBE_QUORUM, |out| {
+        out.i8(0).i8(2).i8(METADATA_TOPIC.len() as i8 + 1);
+        out.0.extend_from_slice(METADATA_TOPIC.as_bytes());
         out.i8(2).i32(0).i8(0).i8(0).i8(0);
     })
 }
 
 /// Encodes a LeaveGroup v1.
 pub fn leave_group(group: &str, member: &str) -> Vec<u8> {
-    request(&LEAVE_GROUP, |out| {
+    encode_request(&LEAVE_GROUP, |out| {
         out.string(group).string(member);
     })
 }

@@ -1,9 +1,9 @@
 //! The cost of an authorization check with ten ACLs and with ten thousand. It is measured in-process, because a full
 //! request takes ten times as long and its variance would hide the difference.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::context::{BenchContext, THALWEG};
-use crate::metrics::{AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, ContestantResults, RoundMetrics, Row};
+use crate::metrics::{AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, CaseResults, ContestantResults, RoundMetrics};
 use crate::rounds::BenchCase;
 use authorizer::{
     Acl, Action, Authorizer, Operation, Pattern, Permission, Principal, Resource, ResourceType, SuperUsers,
@@ -18,8 +18,8 @@ const FEW_ACLS: usize = 10;
 const MANY_ACLS: usize = 10_000;
 const ITERATIONS: u32 = 1_000_000;
 
-pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("acls", format!("acls-{MANY_ACLS}"), run_case)]
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    vec![WorkloadCase::new("acls", format!("acls-{MANY_ACLS}"), run_case)]
 }
 
 /// Builds an authorizer with `count` ACLs, spread over about 100 users. Half of the ACLs name a single topic, and the
@@ -64,12 +64,12 @@ fn time_authorize_ns(authorizer: &Authorizer) -> Result<f64, TestError> {
     Ok(each)
 }
 
-fn run_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let (few, many) = (build_authorizer(FEW_ACLS), build_authorizer(MANY_ACLS));
     let mut results = ContestantResults::new(THALWEG);
     for _ in 0..lab.options.rounds {
         let measure = RoundMetrics::default().with(AUTHORIZE_TIME, time_authorize_ns(&few)?);
-        results.add(measure.with(AUTHORIZE_TIME_MANY_ACLS, time_authorize_ns(&many)?));
+        results.add_round(measure.with(AUTHORIZE_TIME_MANY_ACLS, time_authorize_ns(&many)?));
     }
     let case = BenchCase {
         workload: "acls",
@@ -77,5 +77,5 @@ fn run_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         load: format!("authorizer checks of allowed writes and reads, with {FEW_ACLS} ACLs and with {MANY_ACLS}"),
         guarantee: "none: nothing is written",
     };
-    Ok(case.row(vec![results]))
+    Ok(case.into_case_results(vec![results]))
 }

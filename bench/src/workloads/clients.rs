@@ -1,23 +1,23 @@
 //! Runs a real client, librdkafka, against Thalweg, Kafka and a null broker that only counts records.
 
-use super::{Entry, PAGE_CACHE};
+use super::{PAGE_CACHE, WorkloadCase};
 use crate::admin;
-use crate::ceiling::{CeilingConfig, Disk, IoModel};
+use crate::ceiling::{CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, CEILING, DurabilityModes};
-use crate::load::consume::{ExpectedLog, check};
+use crate::load::consume::{ExpectedLog, verify_partition};
 use crate::load::rdkafka;
-use crate::metrics::{CPU_RECORDS, MEMORY, RATE, RECORDS, RoundMetrics};
+use crate::metrics::{BYTE_RATE, CPU_RECORDS, RECORD_RATE, RESIDENT_MEMORY, RoundMetrics};
 use crate::resource_usage;
 use crate::rounds::{BenchCase, Round, run_interleaved};
 use conformance::error::TestError;
 
 /// The record size in bytes.
-const RECORD: usize = 100;
+const RECORD_BYTES: usize = 100;
 /// A ceiling that discards batches, so that the client itself is measured rather than the disk.
-const NULL_BROKER: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: Disk::Discard };
+const NULL_BROKER: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Discard };
 
-pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("client-100B", "client-100B", |lab| {
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    vec![WorkloadCase::new("client-100B", "client-100B", |lab| {
         let case = BenchCase {
             workload: "client-100B",
             name: "client-100B".to_owned(),
@@ -33,19 +33,19 @@ pub(super) fn entries() -> Vec<Entry> {
 
 fn run_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
     let topic = format!("client-{}", round.number);
-    admin::create(&on.address, &topic, 1, &[])?;
+    admin::create_topic(&on.address, &topic, 1, &[])?;
     let cpu = on.cpu_seconds()?;
-    let results = rdkafka::produce(&on.address, &topic, RECORD, 1, lab.options.time)?;
+    let results = rdkafka::produce(&on.address, &topic, RECORD_BYTES, 1, lab.options.time)?;
     let cpu = on.cpu_seconds()? - cpu;
     if round.should_verify && on.name != CEILING {
         let expected = ExpectedLog { crc: None, batches: None, records: 1 + results.records as i64 };
-        check(&on.address, &topic, 0, &expected)?;
+        verify_partition(&on.address, &topic, 0, &expected)?;
     }
-    on.remove(&topic)?;
+    on.remove_topic(&topic)?;
     let records = results.records as f64;
     Ok(RoundMetrics::default()
-        .with(RECORDS, records / results.seconds)
-        .with(RATE, records * RECORD as f64 / 1e6 / results.seconds)
+        .with(RECORD_RATE, records / results.seconds)
+        .with(BYTE_RATE, records * RECORD_BYTES as f64 / 1e6 / results.seconds)
         .with(CPU_RECORDS, cpu / records * 1e6)
-        .with(MEMORY, resource_usage::memory_mib(on.pid())?))
+        .with(RESIDENT_MEMORY, resource_usage::memory_mib(on.pid())?))
 }

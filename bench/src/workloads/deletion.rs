@@ -1,14 +1,15 @@
 //! Measures topic deletion: how soon the disk space is freed, and how often the topic's consumers keep fetching.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::background_clients::{single_produce, with_background_load};
-use crate::load::produce::{Plan, run_pipelined};
+use crate::load::background_clients::{single_record_produce_request, with_background_load};
+use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::stats::StopCondition;
 use crate::metrics::{
-    BenchMetric, DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, RoundMetrics, Row, SLOWEST_PRODUCE, SPACE_RECLAIM_TIME,
+    BenchMetric, CaseResults, DELETED_OPEN, FRANZ_GO_FETCH_COUNT, JAVA_FETCH_COUNT, RoundMetrics, SLOWEST_PRODUCE,
+    SPACE_RECLAIM_TIME,
 };
 use crate::resource_usage;
 use crate::rounds::{BenchCase, BenchContestant, run_alternating, run_interleaved};
@@ -27,18 +28,18 @@ const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const FETCH_COUNT_WINDOW: Duration = Duration::from_secs(3);
 /// The client libraries whose consumers are tested, each paired with the metric that reports its fetch count.
-const CONSUMERS: [(&str, BenchMetric); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
+const CONSUMERS: [(&str, BenchMetric); 2] = [("java", JAVA_FETCH_COUNT), ("go", FRANZ_GO_FETCH_COUNT)];
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let consumers = [("deletion-fetches", OTHER_TOPIC), ("deletion-only-topic", "")];
-    let consumers =
-        consumers.map(|(name, other)| Entry::new("deletion", name, move |lab| run_fetches_case(lab, name, other)));
-    [Entry::new("deletion-space", "deletion-space", run_space_case)].into_iter().chain(consumers).collect()
+    let consumers = consumers
+        .map(|(name, other)| WorkloadCase::new("deletion", name, move |lab| run_fetches_case(lab, name, other)));
+    [WorkloadCase::new("deletion-space", "deletion-space", run_space_case)].into_iter().chain(consumers).collect()
 }
 
-fn run_space_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_space_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let contestants = lab.nodes(DurabilityModes::Default)?;
-    contestants.iter().try_for_each(|on| admin::create(&on.address, OTHER_TOPIC, 1, on.fsync_configs))?;
+    contestants.iter().try_for_each(|on| admin::create_topic(&on.address, OTHER_TOPIC, 1, on.fsync_configs))?;
     let case = BenchCase {
         workload: "deletion-space",
         name: "deletion-space".to_owned(),
@@ -55,9 +56,9 @@ fn run_space_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 }
 
 fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &str) -> Result<RoundMetrics, TestError> {
-    admin::create(&on.address, topic, 1, &[])?;
-    let batch = batch::batch(64 << 10, 100);
-    let plan = Plan { topic, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
+    admin::create_topic(&on.address, topic, 1, &[])?;
+    let batch = batch::batch_of_size(64 << 10, 100);
+    let plan = ProduceLoadPlan { topic, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
     let written =
         run_pipelined(&on.address, &plan, &StopCondition::new(CLIENT_DEADLINE, lab.options.bytes_max()))?.bytes;
     // Sync first, because data that is only in the page cache has no disk blocks for the deletion to free.
@@ -66,13 +67,14 @@ fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &s
     paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
     paused.read_first_byte()?;
     let target_free_bytes = free_bytes(lab)? + written / 10 * 9;
-    let (elapsed, mut meanwhile) = with_background_load(&on.address, &[single_produce(OTHER_TOPIC)], || {
-        let started = now();
-        admin::delete(&on.address, topic)?;
-        let is_free = || Ok((free_bytes(lab)? >= target_free_bytes).then_some(()));
-        poll_until(CLIENT_DEADLINE, || format!("the disk space of {topic} was not freed"), is_free)?;
-        Ok(now() - started)
-    })?;
+    let (elapsed, mut meanwhile) =
+        with_background_load(&on.address, &[single_record_produce_request(OTHER_TOPIC)], || {
+            let started = now();
+            admin::delete_topic(&on.address, topic)?;
+            let is_free = || Ok((free_bytes(lab)? >= target_free_bytes).then_some(()));
+            poll_until(CLIENT_DEADLINE, || format!("the disk space of {topic} was not freed"), is_free)?;
+            Ok(now() - started)
+        })?;
     on.await_partition_dirs(topic, |count| count == 0)?;
     Ok(RoundMetrics::default()
         .with(SPACE_RECLAIM_TIME, elapsed.as_secs_f64() * 1e3)
@@ -98,16 +100,17 @@ impl BenchContestant for FetchCountingNode {
 }
 
 /// Measures fetches after a deletion. `other` is another topic that the consumers read, or empty.
-fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<Row, TestError> {
+fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<CaseResults, TestError> {
     let start = |name| {
-        let port = lab.scenario_context.port();
-        let plan = lab.plan(name)?.with_config("auto.create.topics.enable", "false").behind_proxy(port);
+        let port = lab.scenario_context.reserve_port();
+        let plan = lab.launch_plan(name)?.with_config("auto.create.topics.enable", "false").behind_proxy(port);
         let proxy = Proxy::start(port, &plan.address(), ProxyFault::NoFault)?;
-        let node = lab.start(name, &plan)?;
+        let node = lab.start_dedicated_node(name, &plan)?;
         admin::create_empty(&node.address, OTHER_TOPIC, 1, &[])?;
         Ok(Rc::new(FetchCountingNode { node, proxy }))
     };
-    let nodes = lab.names(DurabilityModes::Default).into_iter().map(start).collect::<Result<Vec<_>, TestError>>()?;
+    let nodes =
+        lab.contestant_names(DurabilityModes::Default).into_iter().map(start).collect::<Result<Vec<_>, TestError>>()?;
     let deleted = if other.is_empty() { "its only topic" } else { "one of its two topics" };
     let bench_case = BenchCase {
         workload: "deletion",
@@ -134,14 +137,14 @@ fn count_fetches(
     family: &'static str,
     [topic, other]: [&str; 2],
 ) -> Result<u64, TestError> {
-    admin::create(&on.node.address, topic, 1, &[])?;
+    admin::create_topic(&on.node.address, topic, 1, &[])?;
     let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scenario_context.dir)?;
     let unread = on.proxy.fetch_count();
     consumer.run_command(format!("open reader {topic} 0 {other}").trim_end())?;
     let read = consumer.run_command("take reader 1")?;
     let (before, started) = (on.proxy.fetch_count(), now());
     ensure(before > unread, || format!("{family} has not fetched through the proxy; its output was {read:?}"))?;
-    admin::delete(&on.node.address, topic)?;
+    admin::delete_topic(&on.node.address, topic)?;
     while now() - started < FETCH_COUNT_WINDOW {
         consumer.run_command("idle reader")?;
     }

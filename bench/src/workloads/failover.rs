@@ -1,16 +1,16 @@
 //! Failover benchmarks on a three-node cluster in which one node is killed, restarted or cut off from the network. They
 //! measure how long partitions stop acknowledging records, and how long topic creation is unavailable.
 
-use super::Entry;
+use super::WorkloadCase;
 use super::replication::{MIN_ISR_CONFIGS, await_topic};
 use crate::admin;
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODE_IDS};
 use crate::context::{BenchContext, DurabilityModes, KAFKA};
-use crate::load::background_clients::{BackgroundRequest, single_produce, with_background_load};
+use crate::load::background_clients::{BackgroundRequest, single_record_produce_request, with_background_load};
 use crate::load::failover::Producer;
 use crate::load::replicas;
 use crate::metrics::{
-    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, ERRORS, RoundMetrics, Row, SLOWEST_FETCH, SLOWEST_PRODUCE,
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, CaseResults, FAILED_RECORDS, RoundMetrics, SLOWEST_FETCH, SLOWEST_PRODUCE,
     TOPIC_CREATION_TIME,
 };
 use crate::rounds::{BenchCase, run_alternating};
@@ -34,19 +34,19 @@ enum FailoverFault {
     NetworkPartition,
 }
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let entry = |name: &'static str, fault| {
-        Entry::new("cluster-failover", name, move |lab| run_failover_case(lab, name, fault))
+        WorkloadCase::new("cluster-failover", name, move |lab| run_failover_case(lab, name, fault))
     };
     vec![
         entry("cluster-failover-kill", FailoverFault::Kill),
         entry("cluster-failover-restart", FailoverFault::Restart),
-        Entry::new("cluster-controller", "cluster-controller", controller),
+        WorkloadCase::new("cluster-controller", "cluster-controller", run_controller_failover_case),
         entry("cluster-failover-cut", FailoverFault::NetworkPartition),
     ]
 }
 
-fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -> Result<Row, TestError> {
+fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -> Result<CaseResults, TestError> {
     let clusters = if fault == FailoverFault::NetworkPartition {
         lab.clusters_in_namespaces()?
     } else {
@@ -79,10 +79,10 @@ fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -
     let rounds = |on: &Cluster| lab.options.rounds * more(on);
     let row = run_alternating(case, &clusters, rounds, |on, number| {
         let producer = producers.get_mut(on.name).expect("each cluster should have a producer");
-        run_round(lab, on, (name, producer), fault, NODES[number % NODES.len()])
+        run_round(lab, on, (name, producer), fault, NODE_IDS[number % NODE_IDS.len()])
     })?;
-    producers.into_values().try_for_each(Producer::check)?;
-    clusters.iter().try_for_each(|on| admin::delete(&on.address(1), name))?;
+    producers.into_values().try_for_each(Producer::verify_exactly_once)?;
+    clusters.iter().try_for_each(|on| admin::delete_topic(&on.address(1), name))?;
     Ok(row)
 }
 
@@ -118,10 +118,10 @@ fn run_round(
     Ok(RoundMetrics::default()
         .with(ACK_GAP_AS_LEADER, longest(true))
         .with(ACK_GAP_AS_FOLLOWER, longest(false))
-        .with(ERRORS, f64::from(settled.errors)))
+        .with(FAILED_RECORDS, f64::from(settled.errors)))
 }
 
-fn controller(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_controller_failover_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let case = BenchCase {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
@@ -140,27 +140,28 @@ fn controller(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 }
 
 fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
-    let active = replicas::controller(&on.bootstrap())?;
-    let others: Vec<i32> = NODES.into_iter().filter(|id| *id != active).collect();
+    let active = replicas::active_controller_id(&on.bootstrap())?;
+    let others: Vec<i32> = NODE_IDS.into_iter().filter(|id| *id != active).collect();
     let (address, topic) = (on.address(others[0]), format!("beside-controller-{number}"));
     replicas::create_on_nodes(&address, &topic, &others, MIN_ISR_CONFIGS)?;
     await_topic(&address, &topic)?;
     // The correlation ID and throttle time precede the error code.
     let fetch =
         BackgroundRequest { name: "Fetch", request: requests::fetch(&topic, 0, 0, 1 << 10), error_code_position: 8 };
-    let (elapsed, mut counts) = with_background_load(&address, &[single_produce(&topic), fetch], || {
-        let (started, mut attempt) = (now(), 0);
-        on.kill(active)?;
-        // A failed request may still have created its topic, so each attempt uses a new name.
-        let try_create = || {
-            attempt += 1;
-            Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
-        };
-        poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), try_create)?;
-        Ok(now() - started)
-    })?;
+    let (elapsed, mut counts) =
+        with_background_load(&address, &[single_record_produce_request(&topic), fetch], || {
+            let (started, mut attempt) = (now(), 0);
+            on.kill(active)?;
+            // A failed request may still have created its topic, so each attempt uses a new name.
+            let try_create = || {
+                attempt += 1;
+                Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
+            };
+            poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), try_create)?;
+            Ok(now() - started)
+        })?;
     on.restart(lab.scenario_context, active)?;
-    admin::delete(&address, &topic)?;
+    admin::delete_topic(&address, &topic)?;
     let ([produce], [fetch]) = (counts[0].quantiles_us([1.0]), counts[1].quantiles_us([1.0]));
     Ok(RoundMetrics::default()
         .with(TOPIC_CREATION_TIME, elapsed.as_secs_f64() * 1e3)

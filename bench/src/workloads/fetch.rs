@@ -1,15 +1,15 @@
 //! Fetch workloads. Some measure consumers that read a log from the page cache. Another reads a log from disk, and
 //! measures whether that slows down a producer and consumer of another topic.
 
-use super::{Entry, measure_load};
+use super::{WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{self, CeilingConfig, Disk, IoModel};
+use crate::ceiling::{self, CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::consume::{ExpectedLog, check, consume_repeatedly};
+use crate::load::consume::{ExpectedLog, consume_repeatedly, verify_partition};
 use crate::load::end_to_end;
-use crate::load::produce::{Plan, run_pipelined};
+use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::stats::{LoadStats, StopCondition, run_parallel};
-use crate::metrics::{COLD_READ_RATE, CPU_REQUEST, P50, P99, P999, RoundMetrics, Row};
+use crate::metrics::{COLD_READ_RATE, CPU_REQUEST, CaseResults, P50, P99, P999, RoundMetrics};
 use crate::rounds::{BenchCase, Round, run_interleaved};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
@@ -29,24 +29,24 @@ const COLD_TOPIC: &str = "cold";
 /// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
 /// The report text that describes the guarantee in read-only cases, where durability does not apply.
-const READ: &str = "every broker serves only committed records";
+const READ_ONLY_GUARANTEE: &str = "every broker serves only committed records";
 /// The interval between the records whose end-to-end latency is measured while another topic is read from disk.
 const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let mut entries = Vec::new();
     for (size, bytes) in [("64k", 64 << 10), ("1m", 1 << 20)] {
         for readers in [1, 2, 10] {
             let name = format!("tail-fetch-{size}-{readers}");
-            let kind = ("tail-fetch", ceiling::APPEND, DurabilityModes::Default);
-            entries.push(Entry::new("tail-fetch", name.clone(), move |lab| {
+            let kind = ("tail-fetch", ceiling::THREADED_APPEND_CONFIG, DurabilityModes::Default);
+            entries.push(WorkloadCase::new("tail-fetch", name.clone(), move |lab| {
                 run_cached_fetch(lab, kind, &name, bytes, readers)
             }));
         }
     }
-    let kind = ("tls", CeilingConfig { io_model: IoModel::Tls, disk: Disk::Append }, DurabilityModes::Tls);
-    entries.push(Entry::new("tls", TLS_FETCH, move |lab| run_cached_fetch(lab, kind, TLS_FETCH, 1 << 20, 1)));
-    entries.push(Entry::new("cold-beside-hot", "cold-beside-hot", run_cold_read_case));
+    let kind = ("tls", CeilingConfig { io_model: IoModel::Tls, disk: DiskMode::Append }, DurabilityModes::Tls);
+    entries.push(WorkloadCase::new("tls", TLS_FETCH, move |lab| run_cached_fetch(lab, kind, TLS_FETCH, 1 << 20, 1)));
+    entries.push(WorkloadCase::new("cold-beside-hot", "cold-beside-hot", run_cold_read_case));
     entries
 }
 
@@ -56,7 +56,7 @@ fn run_cached_fetch(
     name: &str,
     max_bytes: i32,
     readers: i32,
-) -> Result<Row, TestError> {
+) -> Result<CaseResults, TestError> {
     let contestants = lab.contestants(work, ours)?;
     fill_logs(&contestants, TOPIC)?;
     let case = BenchCase {
@@ -67,7 +67,7 @@ fn run_cached_fetch(
             if readers == 1 { "" } else { "s" },
             max_bytes >> 10
         ),
-        guarantee: READ,
+        guarantee: READ_ONLY_GUARANTEE,
     };
     let row = run_interleaved(lab.options, case, &contestants, |on, _| {
         let until = StopCondition::new(lab.options.time, u64::MAX);
@@ -76,7 +76,7 @@ fn run_cached_fetch(
         })?;
         Ok(result.transfer_metrics())
     })?;
-    contestants.iter().try_for_each(|on| admin::delete(&on.address, TOPIC))?;
+    contestants.iter().try_for_each(|on| admin::delete_topic(&on.address, TOPIC))?;
     Ok(row)
 }
 
@@ -85,9 +85,9 @@ fn run_cached_fetch(
 /// fragmented memory first, and a log cached in that memory is sent about 5% slower in every round. When the logs were
 /// filled one after another, a build measured slower than a copy of itself.
 fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), TestError> {
-    contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
-    let batch = batch::batch(BATCH_BYTES, 100);
-    let plan = Plan { topic, acks: -1, max_in_flight: 5, partitions: 0..1, batch: &batch };
+    contestants.iter().try_for_each(|on| admin::create_topic(&on.address, topic, 1, &[]))?;
+    let batch = batch::batch_of_size(BATCH_BYTES, 100);
+    let plan = ProduceLoadPlan { topic, acks: -1, max_in_flight: 5, partitions: 0..1, batch: &batch };
     let mut batches = vec![0; contestants.len()];
     for _ in 0..LOG_BYTES / FILL_CHUNK_BYTES {
         for (on, batches) in contestants.iter().zip(&mut batches) {
@@ -97,15 +97,15 @@ fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), Tes
         }
     }
     contestants.iter().zip(batches).try_for_each(|(on, batches)| {
-        check(&on.address, topic, 0, &ExpectedLog::repeated_batch(&batch, batches))
+        verify_partition(&on.address, topic, 0, &ExpectedLog::repeated_batch(&batch, batches))
             .context(format!("filling {}", on.name))
     })
 }
 
 /// Measures the latency of one record per millisecond on one topic, while a consumer reads another topic's log from
 /// disk.
-fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
-    let contestants = lab.contestants(ceiling::APPEND, DurabilityModes::PageCache)?;
+fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
+    let contestants = lab.contestants(ceiling::THREADED_APPEND_CONFIG, DurabilityModes::PageCache)?;
     fill_logs(&contestants, COLD_TOPIC)?;
     let case = BenchCase {
         workload: "cold-beside-hot",
@@ -116,15 +116,15 @@ fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         guarantee: super::latency::PAGE_CACHE,
     };
     let row = run_interleaved(lab.options, case, &contestants, |on, round| run_cold_read_round(lab, on, round))?;
-    contestants.iter().try_for_each(|on| admin::delete(&on.address, COLD_TOPIC))?;
+    contestants.iter().try_for_each(|on| admin::delete_topic(&on.address, COLD_TOPIC))?;
     Ok(row)
 }
 
 fn run_cold_read_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
     evict_from_page_cache(&on.partition_dir(COLD_TOPIC, 0))?;
     let topic = format!("hot-{}", round.number);
-    admin::create(&on.address, &topic, 1, &[])?;
-    let plan = end_to_end::Plan { topic: &topic, acks: -1, record: 200, start: 1 };
+    admin::create_topic(&on.address, &topic, 1, &[])?;
+    let plan = end_to_end::LatencyLoadPlan { topic: &topic, acks: -1, record: 200, start: 1 };
     let records = (lab.options.time.as_secs_f64() / RECORD_INTERVAL.as_secs_f64()) as u32;
     let stop = AtomicBool::new(false);
     let mut cold = LoadStats::default();
@@ -146,7 +146,7 @@ fn run_cold_read_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Roun
             hot
         })
     })?;
-    on.remove(&topic)?;
+    on.remove_topic(&topic)?;
     let (mut hot, seconds) = (result.stats, result.seconds);
     let [p50, p99, p999] = hot.quantiles_us([0.5, 0.99, 0.999]);
     Ok(RoundMetrics::default()

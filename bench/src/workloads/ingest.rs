@@ -1,13 +1,13 @@
 //! Produce workloads: streams of large and small batches, and the cost of fsync.
 
-use super::{Entry, FSYNC_GUARANTEE, PAGE_CACHE, measure_load};
+use super::{FSYNC_GUARANTEE, PAGE_CACHE, WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{self, CeilingConfig, Disk, IoModel};
+use crate::ceiling::{self, CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, CEILING, DurabilityModes};
-use crate::load::consume::{ExpectedLog, check};
-use crate::load::produce::{Plan, run_all_partitions, run_per_partition};
+use crate::load::consume::{ExpectedLog, verify_partition};
+use crate::load::produce::{ProduceLoadPlan, run_all_partitions, run_per_partition};
 use crate::load::stats::{LoadStats, StopCondition};
-use crate::metrics::{FDATASYNC_P50, RoundMetrics, Row};
+use crate::metrics::{CaseResults, FDATASYNC_P50, RoundMetrics};
 use crate::options::Options;
 use crate::rounds::{BenchCase, Round, run_interleaved};
 use crate::wire::batch;
@@ -51,7 +51,7 @@ struct IngestCase {
 /// round.
 const EXTRA_STREAM_ROUNDS: usize = 3;
 
-const STREAM: IngestCase = IngestCase {
+const STREAM_CASE: IngestCase = IngestCase {
     workload: "ingest-64k",
     name: "ingest-64k",
     description: "batches of 64 KiB, one connection, 5 in flight",
@@ -60,7 +60,7 @@ const STREAM: IngestCase = IngestCase {
     batch_bytes: 64 << 10,
     max_in_flight: 5,
     acks: 1,
-    ceiling_config: ceiling::APPEND,
+    ceiling_config: ceiling::THREADED_APPEND_CONFIG,
     durability_modes: DurabilityModes::Both,
     extra_rounds: EXTRA_STREAM_ROUNDS,
 };
@@ -73,21 +73,21 @@ const DURABLE_CASE: IngestCase = IngestCase {
     batch_bytes: 1 << 10,
     max_in_flight: 1,
     acks: -1,
-    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: Disk::Sync },
+    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Sync },
     durability_modes: DurabilityModes::Default,
     extra_rounds: 0,
-    ..STREAM
+    ..STREAM_CASE
 };
 
 const CASES: &[IngestCase] = &[
-    STREAM,
+    STREAM_CASE,
     IngestCase {
         workload: "ingest-1k",
         name: "ingest-1k",
         description: "batches of 1 KiB, one connection, 5 in flight",
         batch_bytes: 1 << 10,
         extra_rounds: 0,
-        ..STREAM
+        ..STREAM_CASE
     },
     IngestCase {
         workload: "many-producers",
@@ -96,16 +96,16 @@ const CASES: &[IngestCase] = &[
         partitions: 10,
         batch_bytes: 1 << 10,
         extra_rounds: 0,
-        ..STREAM
+        ..STREAM_CASE
     },
     IngestCase {
         workload: "tls",
         name: "tls-ingest-64k",
         description: "batches of 64 KiB over TLS 1.3, one connection, 5 in flight",
-        ceiling_config: CeilingConfig { io_model: IoModel::Tls, disk: Disk::Append },
+        ceiling_config: CeilingConfig { io_model: IoModel::Tls, disk: DiskMode::Append },
         durability_modes: DurabilityModes::Tls,
         extra_rounds: 0,
-        ..STREAM
+        ..STREAM_CASE
     },
     DURABLE_CASE,
     IngestCase {
@@ -137,16 +137,16 @@ const CASES: &[IngestCase] = &[
 
 const MANY_PARTITIONS_CASE: IngestCase = IngestCase {
     distribution: BatchDistribution::SingleRequest,
-    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: Disk::Wal },
+    ceiling_config: CeilingConfig { io_model: IoModel::Threads, disk: DiskMode::Wal },
     ..DURABLE_CASE
 };
 
-pub(super) fn entries() -> Vec<Entry> {
-    CASES.iter().map(|case| Entry::new(case.workload, case.name, move |lab| case.rows(lab))).collect()
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    CASES.iter().map(|case| WorkloadCase::new(case.workload, case.name, move |lab| case.run_case(lab))).collect()
 }
 
 impl IngestCase {
-    fn rows(&self, lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    fn run_case(&self, lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
         let contestants = lab.contestants(self.ceiling_config, self.durability_modes)?;
         let options = Options { rounds: lab.options.rounds + self.extra_rounds, ..lab.options.clone() };
         let case = BenchCase {
@@ -158,7 +158,7 @@ impl IngestCase {
         let fdatasync_path = lab.scenario_context.path("fdatasync");
         let row = run_interleaved(&options, case, &contestants, |on, round| {
             let measure = self.run_round(lab, on, round)?;
-            if on.name == CEILING && self.ceiling_config.disk == Disk::Sync {
+            if on.name == CEILING && self.ceiling_config.disk == DiskMode::Sync {
                 return Ok(measure.with(FDATASYNC_P50, measure_fdatasync_us(&fdatasync_path)?));
             }
             Ok(measure)
@@ -170,9 +170,9 @@ impl IngestCase {
     fn run_round(&self, lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
         let topic = format!("{}-{}", self.name, round.number);
         let configs = if self.acks == 1 { &[] } else { on.fsync_configs };
-        admin::create(&on.address, &topic, self.partitions, configs)?;
-        let batch = batch::batch(self.batch_bytes, 100);
-        let plan = Plan {
+        admin::create_topic(&on.address, &topic, self.partitions, configs)?;
+        let batch = batch::batch_of_size(self.batch_bytes, 100);
+        let plan = ProduceLoadPlan {
             topic: &topic,
             acks: self.acks,
             max_in_flight: self.max_in_flight,
@@ -187,18 +187,23 @@ impl IngestCase {
         if round.should_verify {
             self.verify_log(on, &plan, &done.stats)?;
         }
-        on.remove(&topic)?;
+        on.remove_topic(&topic)?;
         Ok(done.transfer_metrics())
     }
 
     /// Verifies that the log contains exactly what was acknowledged.
-    fn verify_log(&self, on: &BrokerUnderTest, plan: &Plan<'_>, counts: &LoadStats) -> Result<(), TestError> {
+    fn verify_log(
+        &self,
+        on: &BrokerUnderTest,
+        plan: &ProduceLoadPlan<'_>,
+        counts: &LoadStats,
+    ) -> Result<(), TestError> {
         (0..self.partitions.min(MAX_VERIFIED_PARTITIONS)).try_for_each(|partition| {
             // With one connection per partition, a partition's batch count is the request count of its connection.
             // Otherwise every request wrote one batch to every partition.
             let share = usize::try_from(partition).ok().and_then(|at| counts.requests_per_connection.get(at));
             let expected = ExpectedLog::repeated_batch(plan.batch, share.copied().unwrap_or(counts.requests));
-            check(&on.address, plan.topic, partition, &expected)
+            verify_partition(&on.address, plan.topic, partition, &expected)
         })
     }
 }
@@ -211,7 +216,7 @@ pub(super) fn measure_fdatasync_us(path: &Path) -> Result<f64, TestError> {
     while now() - started < FDATASYNC_SAMPLE_TIME {
         let from = now();
         file.write_all_at(&block, at).and_then(|()| file.sync_data()).context("fdatasync")?;
-        counts.add(block.len(), now() - from);
+        counts.record_request(block.len(), now() - from);
         at += block.len() as u64;
     }
     Ok(counts.quantiles_us([0.5])[0])

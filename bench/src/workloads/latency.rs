@@ -1,18 +1,18 @@
 //! End-to-end latency from a producer to a waiting consumer.
 
-use super::{Entry, measure_load};
+use super::{WorkloadCase, measure_load};
 use crate::admin;
-use crate::ceiling::{CeilingConfig, Disk, IoModel};
+use crate::ceiling::{CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::end_to_end::{Plan, run_at_fixed_rate, run_sequential};
-use crate::metrics::{CPU_REQUEST, MEMORY, P50, P99, P999, REQUESTS, RoundMetrics, Row};
+use crate::load::end_to_end::{LatencyLoadPlan, run_at_fixed_rate, run_sequential};
+use crate::metrics::{CPU_REQUEST, CaseResults, P50, P99, P999, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics};
 use crate::rounds::{BenchCase, Round, run_interleaved};
 use conformance::error::TestError;
 use std::time::Duration;
 
 const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 /// The record size in bytes.
-const RECORD: usize = 200;
+const RECORD_BYTES: usize = 200;
 
 /// The report text that describes the guarantee in cases where every broker makes records visible as soon as they are
 /// in the page cache.
@@ -23,27 +23,27 @@ pub(super) const PAGE_CACHE: &str =
 const FSYNC_VISIBILITY_GUARANTEE: &str =
     "acks=all, on disk before the response and before a consumer sees it (Kafka: flush.messages=1)";
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let mut entries = Vec::new();
     for durable in [false, true] {
         for busy in [true, false] {
             let rate_label = if busy { "busy" } else { "1-per-ms" };
             let name = format!("end-to-end-{rate_label}-{}", if durable { "fsync" } else { "pagecache" });
-            entries.push(Entry::new("end-to-end", name.clone(), move |lab| run_case(lab, &name, durable, busy)));
+            entries.push(WorkloadCase::new("end-to-end", name.clone(), move |lab| run_case(lab, &name, durable, busy)));
         }
     }
     entries
 }
 
-fn run_case(lab: &BenchContext<'_>, name: &str, durable: bool, busy: bool) -> Result<Row, TestError> {
-    let disk = if durable { Disk::Sync } else { Disk::Append };
+fn run_case(lab: &BenchContext<'_>, name: &str, durable: bool, busy: bool) -> Result<CaseResults, TestError> {
+    let disk = if durable { DiskMode::Sync } else { DiskMode::Append };
     let ours = if durable { DurabilityModes::Default } else { DurabilityModes::PageCache };
     let contestants = lab.contestants(CeilingConfig { io_model: IoModel::Events, disk }, ours)?;
     let rate_label = if busy { "one at a time" } else { "one per millisecond, timed from its intended send time" };
     let case = BenchCase {
         workload: "end-to-end",
         name: name.to_owned(),
-        load: format!("a record of {RECORD} B to a waiting consumer, {rate_label}"),
+        load: format!("a record of {RECORD_BYTES} B to a waiting consumer, {rate_label}"),
         guarantee: if durable { FSYNC_VISIBILITY_GUARANTEE } else { PAGE_CACHE },
     };
     run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at, name, durable, busy))
@@ -58,8 +58,8 @@ fn run_round(
     busy: bool,
 ) -> Result<RoundMetrics, TestError> {
     let topic = format!("{name}-{}", at.number);
-    admin::create(&on.address, &topic, 1, if durable { on.fsync_configs } else { &[] })?;
-    let plan = Plan { topic: &topic, acks: -1, record: RECORD, start: 1 };
+    admin::create_topic(&on.address, &topic, 1, if durable { on.fsync_configs } else { &[] })?;
+    let plan = LatencyLoadPlan { topic: &topic, acks: -1, record: RECORD_BYTES, start: 1 };
     let mut done = measure_load(on, || {
         if busy {
             return run_sequential(&on.address, &plan, lab.options.time);
@@ -67,14 +67,14 @@ fn run_round(
         let records = (lab.options.time.as_secs_f64() / RECORD_INTERVAL.as_secs_f64()) as u32;
         run_at_fixed_rate(&on.address, &plan, records, RECORD_INTERVAL)
     })?;
-    on.remove(&topic)?;
+    on.remove_topic(&topic)?;
     let [p50, p99, p999] = done.stats.quantiles_us([0.5, 0.99, 0.999]);
     let requests = done.stats.requests as f64;
     Ok(RoundMetrics::default()
         .with(P50, p50)
         .with(P99, p99)
         .with(P999, p999)
-        .with(REQUESTS, requests / done.seconds)
+        .with(REQUEST_RATE, requests / done.seconds)
         .with(CPU_REQUEST, done.cpu_seconds / requests * 1e6)
-        .with(MEMORY, done.memory_mib))
+        .with(RESIDENT_MEMORY, done.memory_mib))
 }

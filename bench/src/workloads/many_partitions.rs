@@ -2,13 +2,15 @@
 //! crash recovery times with those of an empty node.
 //! These cases use dedicated nodes, because 10,000 partitions would affect any other measurement.
 
-use super::{Entry, measure_load};
+use super::{WorkloadCase, measure_load};
 use crate::admin;
 use crate::ceiling;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA};
-use crate::load::produce::{Plan, run_pipelined};
+use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::stats::StopCondition;
-use crate::metrics::{ContestantResults, MEMORY, RoundMetrics, Row, SHUTDOWN_TIME, START, START_CPU};
+use crate::metrics::{
+    CaseResults, ContestantResults, RESIDENT_MEMORY, RoundMetrics, SHUTDOWN_TIME, START_CPU, TIME_TO_FIRST_RESPONSE,
+};
 use crate::resource_usage;
 use crate::rounds::{BenchCase, run_interleaved};
 use crate::wire::batch;
@@ -29,27 +31,27 @@ const KAFKA_RESTART_ROUNDS: usize = 1;
 /// A node that hosts the 10,000-partition topic, together with the launch plan needed to restart the node.
 struct RestartableNode {
     name: &'static str,
-    plan: node::Plan,
+    plan: node::LaunchConfig,
     running: Option<Rc<BrokerUnderTest>>,
 }
 
 /// The nodes, created by the first case that needs them and shared by all.
 type SharedNodes = Rc<RefCell<Vec<RestartableNode>>>;
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let crowd = SharedNodes::default();
     let mut entries = Vec::new();
     for spread in PARTITION_COUNTS {
         let crowd = Rc::clone(&crowd);
-        entries.push(Entry::new("partitions", format!("partitions-{spread}"), move |lab| {
+        entries.push(WorkloadCase::new("partitions", format!("partitions-{spread}"), move |lab| {
             discard_on_error(&crowd, run_round_robin(lab, &crowd, spread))
         }));
     }
     let shared = Rc::clone(&crowd);
-    entries.push(Entry::new("start", "start-empty", move |lab| start_empty(lab, &shared)));
+    entries.push(WorkloadCase::new("start", "start-empty", move |lab| start_empty(lab, &shared)));
     for (name, kill) in [("start-10000", false), ("start-kill-9", true)] {
         let crowd = Rc::clone(&crowd);
-        entries.push(Entry::new("start", name, move |lab| {
+        entries.push(WorkloadCase::new("start", name, move |lab| {
             discard_on_error(&crowd, measure_restart(lab, &crowd, name, kill))
         }));
     }
@@ -58,7 +60,7 @@ pub(super) fn entries() -> Vec<Entry> {
 
 /// Discards the shared nodes if `ran` is an error, so that later cases do not measure a node that misbehaved or was
 /// only partly restarted.
-fn discard_on_error(crowd: &SharedNodes, ran: Result<Row, TestError>) -> Result<Row, TestError> {
+fn discard_on_error(crowd: &SharedNodes, ran: Result<CaseResults, TestError>) -> Result<CaseResults, TestError> {
     if ran.is_err() {
         crowd.borrow_mut().clear();
     }
@@ -69,21 +71,21 @@ fn ensure_nodes(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<(), TestE
     if !crowd.borrow().is_empty() {
         return Ok(());
     }
-    for name in lab.names(DurabilityModes::Default) {
-        let plan = lab.plan(name)?;
-        let on = lab.start(name, &plan)?;
-        admin::create(&on.address, TOPIC, PARTITIONS, &[]).context(name)?;
+    for name in lab.contestant_names(DurabilityModes::Default) {
+        let plan = lab.launch_plan(name)?;
+        let on = lab.start_dedicated_node(name, &plan)?;
+        admin::create_topic(&on.address, TOPIC, PARTITIONS, &[]).context(name)?;
         crowd.borrow_mut().push(RestartableNode { name, plan, running: Some(Rc::new(on)) });
     }
     Ok(())
 }
 
-fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> Result<Row, TestError> {
+fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> Result<CaseResults, TestError> {
     ensure_nodes(lab, crowd)?;
-    let ceiling = lab.start_ceiling(ceiling::APPEND)?;
+    let ceiling = lab.start_ceiling(ceiling::THREADED_APPEND_CONFIG)?;
     // Create only the partitions that will be written to. The ceiling measures work that every broker must do, and the
     // overhead of idle partitions is specific to each broker.
-    admin::create(&ceiling.address, TOPIC, spread, &[])?;
+    admin::create_topic(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
     contestants.extend(running_nodes(&crowd.borrow()));
     let case = BenchCase {
@@ -94,9 +96,9 @@ fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> 
         ),
         guarantee: super::PAGE_CACHE,
     };
-    let batch = batch::batch(1 << 10, 100);
+    let batch = batch::batch_of_size(1 << 10, 100);
     run_interleaved(lab.options, case, &contestants, |on, _| {
-        let plan = Plan { topic: TOPIC, acks: 1, max_in_flight: 5, partitions: 0..spread, batch: &batch };
+        let plan = ProduceLoadPlan { topic: TOPIC, acks: 1, max_in_flight: 5, partitions: 0..spread, batch: &batch };
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max());
         Ok(measure_load(on, || run_pipelined(&on.address, &plan, &until))?.transfer_metrics())
     })
@@ -107,26 +109,32 @@ fn running_nodes(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
 }
 
 /// Measures repeated startups of a node on an empty, formatted data directory.
-fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<Row, TestError> {
-    let names = lab.names(DurabilityModes::Default);
+fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<CaseResults, TestError> {
+    let names = lab.contestant_names(DurabilityModes::Default);
     let mut contests: Vec<ContestantResults> = names.iter().map(|name| ContestantResults::new(name)).collect();
-    let plans = names.iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
+    let plans = names.iter().map(|name| lab.launch_plan(name)).collect::<Result<Vec<_>, _>>()?;
     for round in 0..=lab.options.rounds {
         for ((&name, plan), results) in names.iter().zip(&plans).zip(&mut contests) {
-            let (on, measure) = lab.with_jvms_paused(&running_nodes(&crowd.borrow()), || start(lab, name, plan))?;
+            let (on, measure) =
+                lab.with_jvms_paused(&running_nodes(&crowd.borrow()), || measure_startup(lab, name, plan))?;
             let measure = measure_shutdown(on, measure)?;
             // The first startup formats the directory.
             if round > 0 {
-                results.add(measure);
+                results.add_round(measure);
             }
         }
     }
     Ok(new_case("start-empty", "time from starting an empty node to its first response, its memory at that point, and time from SIGTERM to exit")
-        .row(contests))
+        .into_case_results(contests))
 }
 
 /// Measures restarts of the node with ten thousand partitions, after a clean stop or a kill.
-fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill: bool) -> Result<Row, TestError> {
+fn measure_restart(
+    lab: &BenchContext<'_>,
+    crowd: &SharedNodes,
+    name: &str,
+    kill: bool,
+) -> Result<CaseResults, TestError> {
     ensure_nodes(lab, crowd)?;
     let mut residents = crowd.borrow_mut();
     let mut contests: Vec<ContestantResults> =
@@ -146,11 +154,11 @@ fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill
                     } else {
                         measure_shutdown(on, RoundMetrics::default())?
                     };
-                    let (on, started) = start(lab, residents[at].name, &residents[at].plan)?;
+                    let (on, started) = measure_startup(lab, residents[at].name, &residents[at].plan)?;
                     Ok((on, RoundMetrics([stopped.0, started.0].concat())))
                 })
                 .context(format!("{name}, round {round}"))?;
-            results.add(measure);
+            results.add_round(measure);
             residents[at].running = Some(Rc::new(on));
         }
     }
@@ -158,7 +166,7 @@ fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill
     let load = format!(
         "time from a restart after {stop_mode} to the first response, with {PARTITIONS} non-empty partitions, and memory at that point"
     );
-    let row = new_case(name, &load).row(contests);
+    let row = new_case(name, &load).into_case_results(contests);
     if kill {
         // This is the last case that needs the nodes.
         for resident in residents.drain(..) {
@@ -179,16 +187,16 @@ fn new_case(name: &str, load: &str) -> BenchCase {
     }
 }
 
-fn start(
+fn measure_startup(
     lab: &BenchContext<'_>,
     name: &'static str,
-    plan: &node::Plan,
+    plan: &node::LaunchConfig,
 ) -> Result<(BrokerUnderTest, RoundMetrics), TestError> {
-    let on = lab.start(name, plan)?;
+    let on = lab.start_dedicated_node(name, plan)?;
     let measure = RoundMetrics::default()
-        .with(START, on.time_to_first_response().as_secs_f64() * 1e3)
+        .with(TIME_TO_FIRST_RESPONSE, on.time_to_first_response().as_secs_f64() * 1e3)
         .with(START_CPU, on.cpu_seconds()?)
-        .with(MEMORY, resource_usage::memory_mib(on.pid())?);
+        .with(RESIDENT_MEMORY, resource_usage::memory_mib(on.pid())?);
     Ok((on, measure))
 }
 

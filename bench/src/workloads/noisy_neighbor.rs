@@ -1,15 +1,15 @@
 //! Measures the latency that other clients see while ten thousand partitions are created and deleted.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA, THALWEG};
-use crate::load::background_clients::{BackgroundRequest, pause, single_produce, with_background_load};
+use crate::load::background_clients::{BackgroundRequest, pause, single_record_produce_request, with_background_load};
 use crate::load::members::{await_coordinator, with_group_member};
 use crate::load::stats::LoadStats;
 use crate::metrics::{
-    BenchMetric, CPU_STEAL, GROUP_COMMIT, P99, REMOVING, RoundMetrics, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
-    SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
+    BenchMetric, CPU_STEAL, CaseResults, GROUP_COMMIT, P99, RoundMetrics, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
+    SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, TOPIC_CREATION_TIME, TOPIC_REMOVAL_TIME,
 };
 use crate::resource_usage;
 use crate::rounds::{BenchCase, run_alternating};
@@ -25,7 +25,7 @@ const LARGE_TOPIC: &str = "bystander-crowd";
 /// The group that commits offsets. It has no members.
 const GROUP: &str = "bystanders";
 /// The group of the member that sends heartbeats.
-const MEMBERS: &str = "bystanders-member";
+const HEARTBEAT_GROUP: &str = "bystanders-member";
 /// The metrics for the requests of [`background_requests`], in the same order.
 const MAX_LATENCY_METRICS: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
 /// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
@@ -33,11 +33,11 @@ const MAX_LATENCY_METRICS: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, 
 const SLOW_DISK_WRAPPER: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let normal_disk = |lab: &BenchContext<'_>| run_case(lab, "bystander", "", &lab.nodes(DurabilityModes::Default)?);
     vec![
-        Entry::new("bystander", "bystander", normal_disk),
-        Entry::new("bystander", "bystander-slow-disk", run_slow_disk_case),
+        WorkloadCase::new("bystander", "bystander", normal_disk),
+        WorkloadCase::new("bystander", "bystander-slow-disk", run_slow_disk_case),
     ]
 }
 
@@ -47,7 +47,7 @@ fn background_requests(heartbeat: Vec<u8>) -> Vec<BackgroundRequest> {
     let in_topic = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
     let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
     vec![
-        single_produce(TOPIC),
+        single_record_produce_request(TOPIC),
         // An OffsetCommit response has the same layout as a Produce response up to the error code, plus a 4-byte
         // throttle time.
         BackgroundRequest { name: "OffsetCommit", request: commit, error_code_position: 4 + in_topic },
@@ -60,10 +60,10 @@ fn background_requests(heartbeat: Vec<u8>) -> Vec<BackgroundRequest> {
 
 /// Runs the case with a simulated slow disk. Kafka is excluded, because it needs two minutes per round even on a fast
 /// disk.
-fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     external_tools::debian_binary("strace", "--version")?;
     let wrapper: Vec<String> = SLOW_DISK_WRAPPER.split_whitespace().map(str::to_owned).collect();
-    let node = lab.start(THALWEG, &lab.plan(THALWEG)?.with_wrapper(&wrapper))?;
+    let node = lab.start_dedicated_node(THALWEG, &lab.launch_plan(THALWEG)?.with_wrapper(&wrapper))?;
     run_case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
 }
 
@@ -73,9 +73,9 @@ fn run_case(
     name: &str,
     disk: &str,
     contestants: &[Rc<BrokerUnderTest>],
-) -> Result<Row, TestError> {
+) -> Result<CaseResults, TestError> {
     for on in contestants {
-        admin::create(&on.address, TOPIC, 1, on.fsync_configs)?;
+        admin::create_topic(&on.address, TOPIC, 1, on.fsync_configs)?;
         await_coordinator(&mut Connection::open(&on.address)?, GROUP)?;
     }
     let case = BenchCase {
@@ -91,7 +91,7 @@ fn run_case(
     };
     let rounds = |on: &BrokerUnderTest| if on.name == KAFKA { 1 } else { lab.options.rounds };
     run_alternating(case, contestants, rounds, |on, _| {
-        with_group_member(&on.address, MEMBERS, |heartbeat| run_round(lab, on, &background_requests(heartbeat)))
+        with_group_member(&on.address, HEARTBEAT_GROUP, |heartbeat| run_round(lab, on, &background_requests(heartbeat)))
     })
 }
 
@@ -105,7 +105,7 @@ fn run_round(
     lab.sync_disk()?;
     let ((), mut baseline) = with_background_load(&on.address, requests, || pause(lab.options.time))?;
     let ((), mut produce_only) =
-        with_background_load(&on.address, &[single_produce(TOPIC)], || pause(lab.options.time))?;
+        with_background_load(&on.address, &[single_record_produce_request(TOPIC)], || pause(lab.options.time))?;
     let ([p99], [sync]) = (baseline[0].quantiles_us([0.99]), produce_only[0].quantiles_us([0.5]));
     let stolen = resource_usage::cpu_steal_seconds()?;
     let (create_ms, create_stats) = time_with_background_load(on, requests, || {
@@ -113,14 +113,14 @@ fn run_round(
         on.await_partition_dirs(LARGE_TOPIC, |count| count == PARTITIONS as usize)
     })?;
     let (removing, removed) = time_with_background_load(on, requests, || {
-        admin::delete(&on.address, LARGE_TOPIC)?;
+        admin::delete_topic(&on.address, LARGE_TOPIC)?;
         on.await_partition_dirs(LARGE_TOPIC, |count| count == 0)
     })?;
     let mut measure = RoundMetrics::default()
         .with(GROUP_COMMIT, sync)
         .with(P99, p99)
         .with(TOPIC_CREATION_TIME, create_ms)
-        .with(REMOVING, removing);
+        .with(TOPIC_REMOVAL_TIME, removing);
     for (metric, (mut create_stats, mut removed)) in
         MAX_LATENCY_METRICS.into_iter().zip(create_stats.into_iter().zip(removed))
     {

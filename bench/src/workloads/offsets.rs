@@ -1,12 +1,14 @@
 //! Starts a group coordinator that has a million committed offsets, and measures how long groups must wait before they
 //! can fetch their offsets.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG};
 use crate::load::members::await_coordinator;
-use crate::metrics::{ContestantResults, MEMORY, OFFSETS_LOAD_TIME, RoundMetrics, Row, START};
+use crate::metrics::{
+    CaseResults, ContestantResults, OFFSETS_LOAD_TIME, RESIDENT_MEMORY, RoundMetrics, TIME_TO_FIRST_RESPONSE,
+};
 use crate::resource_usage;
 use crate::rounds::BenchCase;
 use crate::wire::{Reader, requests};
@@ -15,39 +17,39 @@ use conformance::process::{now, poll_until};
 use std::time::Duration;
 
 /// The number of groups. Each commits an offset for every partition of the topic.
-const GROUPS: usize = 1_000;
+const GROUP_COUNT: usize = 1_000;
 const PARTITIONS: i32 = 1_000;
 const TOPIC: &str = "committed";
 /// COORDINATOR_LOAD_IN_PROGRESS, which Kafka also returns while it creates the offsets topic.
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("offsets", "offsets", offsets)]
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    vec![WorkloadCase::new("offsets", "offsets", run_offset_loading_case)]
 }
 
 /// Runs the case on dedicated nodes, so that all groups can share one coordinator partition.
-fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_offset_loading_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let names: &[&'static str] = if lab.options.include_kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
     for &name in names {
-        let plan = lab.plan(name)?.with_config("offsets.topic.num.partitions", "1");
-        let on = lab.start(name, &plan)?;
-        admin::create(&on.address, TOPIC, PARTITIONS, &[])?;
-        commit(&on.address).context(format!("committing offsets to {name}"))?;
+        let plan = lab.launch_plan(name)?.with_config("offsets.topic.num.partitions", "1");
+        let on = lab.start_dedicated_node(name, &plan)?;
+        admin::create_topic(&on.address, TOPIC, PARTITIONS, &[])?;
+        commit_all_offsets(&on.address).context(format!("committing offsets to {name}"))?;
         on.stop()?;
         nodes.push((name, plan, ContestantResults::new(name)));
     }
     for _ in 0..lab.options.rounds {
         for (name, plan, results) in &mut nodes {
             let started = now();
-            let on = lab.start(name, plan)?;
+            let on = lab.start_dedicated_node(name, plan)?;
             let waited = await_offsets_loaded(&on).context(format!("{name} loads"))?;
-            results.add(
+            results.add_round(
                 RoundMetrics::default()
-                    .with(START, on.time_to_first_response().as_secs_f64() * 1e3)
+                    .with(TIME_TO_FIRST_RESPONSE, on.time_to_first_response().as_secs_f64() * 1e3)
                     .with(OFFSETS_LOAD_TIME, (waited - started).as_secs_f64() * 1e3)
-                    .with(MEMORY, resource_usage::memory_mib(on.pid())?),
+                    .with(RESIDENT_MEMORY, resource_usage::memory_mib(on.pid())?),
             );
             on.stop()?;
         }
@@ -57,22 +59,22 @@ fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         name: "offsets".to_owned(),
         load: format!(
             "time from starting a node until the last group can fetch its offsets; the only partition of \
-             __consumer_offsets has {} committed offsets of {GROUPS} groups, none committed twice",
-            GROUPS * PARTITIONS as usize
+             __consumer_offsets has {} committed offsets of {GROUP_COUNT} groups, none committed twice",
+            GROUP_COUNT * PARTITIONS as usize
         ),
         guarantee: "default settings",
     };
-    Ok(case.row(nodes.into_iter().map(|(_, _, results)| results).collect()))
+    Ok(case.into_case_results(nodes.into_iter().map(|(_, _, results)| results).collect()))
 }
 
-fn group(index: usize) -> String {
+fn group_id(index: usize) -> String {
     format!("group-{index}")
 }
 
-fn commit(address: &str) -> Result<(), TestError> {
+fn commit_all_offsets(address: &str) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
-    for index in 0..GROUPS {
-        let group = group(index);
+    for index in 0..GROUP_COUNT {
+        let group = group_id(index);
         await_coordinator(&mut connection, &group)?;
         let mut request = requests::offset_commit_all(&group, -1, "", TOPIC, PARTITIONS, index as i64);
         poll_until(
@@ -96,8 +98,8 @@ fn commit(address: &str) -> Result<(), TestError> {
 /// Returns the time at which the last group could fetch its offset.
 fn await_offsets_loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, TestError> {
     let mut connection = Connection::open(&on.address)?;
-    let last = GROUPS - 1;
-    let mut request = requests::offset_fetch(&group(last), TOPIC, PARTITIONS - 1);
+    let last = GROUP_COUNT - 1;
+    let mut request = requests::offset_fetch(&group_id(last), TOPIC, PARTITIONS - 1);
     poll_until(
         LOAD_TIMEOUT,
         || "the committed offset is still not available".to_owned(),

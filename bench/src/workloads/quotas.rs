@@ -1,10 +1,10 @@
 //! Byte-rate quotas over one minute, as observed by librdkafka and the Java client, on which most other clients are
 //! based.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::context::{BrokerUnderTest, DurabilityModes};
-use crate::load::produce::{self, Plan};
+use crate::load::produce::{self, ProduceLoadPlan};
 use crate::load::stats::StopCondition;
 use crate::metrics::{
     BenchMetric, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION,
@@ -15,21 +15,21 @@ use crate::rounds::{BenchCase, run_interleaved};
 use crate::wire::batch;
 use conformance::error::{ErrorContext, TestError};
 use conformance::external_tools;
-use conformance::java::{FAST_STARTUP_FLAGS, java};
+use conformance::java::{FAST_STARTUP_FLAGS, java_command};
 use conformance::process::{CLIENT_DEADLINE, now, run};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 /// Each client's quota, in bytes per second.
-const QUOTA: u64 = 1_000_000;
+const QUOTA_BYTES_PER_SEC: u64 = 1_000_000;
 /// One minute's worth of bytes at the quota.
-const EXPECTED_BYTES: u64 = 60 * QUOTA;
+const EXPECTED_BYTES: u64 = 60 * QUOTA_BYTES_PER_SEC;
 /// The size of a record's value in bytes.
-const RECORD: usize = 1_000;
+const RECORD_BYTES: usize = 1_000;
 /// The timeout: twice the expected time, plus JVM startup.
-const DEADLINE: Duration = Duration::from_secs(150);
-const READ: &str = "limited-read";
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(150);
+const FETCH_TOPIC: &str = "limited-read";
 const PRODUCE_TOPIC: &str = "limited-write";
 
 /// Each client's ID, the quota that applies to it, and the metric that it yields.
@@ -40,13 +40,13 @@ const CLIENTS: [(&str, &str, BenchMetric); 4] = [
     ("java-writes", "producer_byte_rate", JAVA_PRODUCE_DEVIATION),
 ];
 
-pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("quotas", "quotas", |lab| {
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    vec![WorkloadCase::new("quotas", "quotas", |lab| {
         let case = BenchCase {
             workload: "quotas",
             name: "quotas".to_owned(),
             load: format!(
-                "librdkafka and Java clients concurrently fetch and produce {} MB each, with a quota of {QUOTA} bytes per second each",
+                "librdkafka and Java clients concurrently fetch and produce {} MB each, with a quota of {QUOTA_BYTES_PER_SEC} bytes per second each",
                 EXPECTED_BYTES / 1_000_000
             ),
             guarantee: "none: this measures how far the rate over one minute deviates from the quota",
@@ -54,31 +54,39 @@ pub(super) fn entries() -> Vec<Entry> {
         // Run a single round, because one round takes a minute and a warm-up round would take another minute.
         let options = Options { rounds: 1, ..lab.options.clone() };
         run_interleaved(&options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| match at.number {
-            0 => prepare(on).map(|()| RoundMetrics::default()),
-            _ => measure(on),
+            0 => prepare_records_and_quotas(on).map(|()| RoundMetrics::default()),
+            _ => measure_quota_deviations(on),
         })
     })]
 }
 
 /// Writes the records to be consumed and sets the quotas.
-fn prepare(on: &BrokerUnderTest) -> Result<(), TestError> {
-    for topic in [READ, PRODUCE_TOPIC] {
-        admin::create(&on.address, topic, 1, &[])?;
+fn prepare_records_and_quotas(on: &BrokerUnderTest) -> Result<(), TestError> {
+    for topic in [FETCH_TOPIC, PRODUCE_TOPIC] {
+        admin::create_topic(&on.address, topic, 1, &[])?;
     }
-    let batch = batch::records(60, RECORD);
-    let plan = Plan { topic: READ, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
-    produce::run_pipelined(&on.address, &plan, &StopCondition::new(DEADLINE, EXPECTED_BYTES * 3 / 2))?;
+    let batch = batch::batch_with_record_count(60, RECORD_BYTES);
+    let plan = ProduceLoadPlan { topic: FETCH_TOPIC, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
+    produce::run_pipelined(&on.address, &plan, &StopCondition::new(CLIENT_TIMEOUT, EXPECTED_BYTES * 3 / 2))?;
     for (client, quota, _) in CLIENTS {
-        let mut command = Command::new(external_tools::thalweg()?);
-        command.args(["quota", "set", "--client-id", client, &format!("{quota}={QUOTA}"), "-b", &on.address]);
+        let mut command = Command::new(external_tools::thalweg_binary()?);
+        command.args([
+            "quota",
+            "set",
+            "--client-id",
+            client,
+            &format!("{quota}={QUOTA_BYTES_PER_SEC}"),
+            "-b",
+            &on.address,
+        ]);
         run(&mut command, CLIENT_DEADLINE)?;
     }
     Ok(())
 }
 
-fn measure(on: &BrokerUnderTest) -> Result<RoundMetrics, TestError> {
+fn measure_quota_deviations(on: &BrokerUnderTest) -> Result<RoundMetrics, TestError> {
     let jars = external_tools::kafka_jars()?;
-    let python = external_tools::python()?;
+    let python = external_tools::python_with_clients()?;
     let rate = |client: &str| match client {
         "java-reads" => measure_java_fetch_rate(on, &jars, client),
         "java-writes" => measure_java_produce_rate(on, &jars, client),
@@ -92,17 +100,17 @@ fn measure(on: &BrokerUnderTest) -> Result<RoundMetrics, TestError> {
     })?;
     let metrics = CLIENTS.iter().zip(rates);
     Ok(metrics.fold(RoundMetrics::default(), |measure, ((_, _, metric), rate)| {
-        measure.with(*metric, (rate / QUOTA as f64 - 1.0).abs() * 100.0)
+        measure.with(*metric, (rate / QUOTA_BYTES_PER_SEC as f64 - 1.0).abs() * 100.0)
     }))
 }
 
 /// Runs a librdkafka client and returns its rate in bytes per second.
 fn measure_rdkafka_rate(on: &BrokerUnderTest, python: &Path, client: &str) -> Result<f64, TestError> {
-    let (direction, topic) = if client.ends_with("reads") { ("read", READ) } else { ("write", PRODUCE_TOPIC) };
+    let (direction, topic) = if client.ends_with("reads") { ("read", FETCH_TOPIC) } else { ("write", PRODUCE_TOPIC) };
     let mut command = Command::new(python);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/limited.py"));
     command.args([direction, &on.address, topic, &EXPECTED_BYTES.to_string(), client]);
-    let output: serde_json::Value = serde_json::from_str(run(&mut command, DEADLINE)?.stdout_text().trim())
+    let output: serde_json::Value = serde_json::from_str(run(&mut command, CLIENT_TIMEOUT)?.stdout_text().trim())
         .map_err(|error| TestError::Failed(error.to_string()))?;
     Ok(output["bytes"].as_f64().unwrap_or(0.0) / output["seconds"].as_f64().unwrap_or(f64::NAN))
 }
@@ -110,11 +118,17 @@ fn measure_rdkafka_rate(on: &BrokerUnderTest, python: &Path, client: &str) -> Re
 /// Runs Kafka's consumer performance tool. The second-to-last column of its last line is the fetch rate in MiB per
 /// second.
 fn measure_java_fetch_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> Result<f64, TestError> {
-    let mut command = java(jars, None, FAST_STARTUP_FLAGS);
-    command.args(["org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", &on.address, "--topic", READ]);
-    command.args(["--num-records", &(EXPECTED_BYTES / RECORD as u64).to_string(), "--timeout", "60000"]);
+    let mut command = java_command(jars, None, FAST_STARTUP_FLAGS);
+    command.args([
+        "org.apache.kafka.tools.ConsumerPerformance",
+        "--bootstrap-server",
+        &on.address,
+        "--topic",
+        FETCH_TOPIC,
+    ]);
+    command.args(["--num-records", &(EXPECTED_BYTES / RECORD_BYTES as u64).to_string(), "--timeout", "60000"]);
     command.args(["--command-property", &format!("client.id={client}")]);
-    let output = run(&mut command, DEADLINE)?.stdout_text();
+    let output = run(&mut command, CLIENT_TIMEOUT)?.stdout_text();
     let line = output.lines().last().unwrap_or_default();
     let rate = line.rsplit(',').nth(1).and_then(|rate| rate.trim().parse::<f64>().ok());
     rate.map(|mib| mib * 1_048_576.0).ok_or_else(|| TestError::Failed(format!("no rate found in the output: {output}")))
@@ -124,18 +138,18 @@ fn measure_java_fetch_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> R
 /// The producer sends ten seconds' worth of its quota in an initial burst and is then throttled to make up for it. The
 /// measurement must include both phases: treating the burst as a warm-up would count only the throttled phase.
 fn measure_java_produce_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> Result<f64, TestError> {
-    let records = (EXPECTED_BYTES + 10 * QUOTA) / RECORD as u64;
-    let mut command = java(jars, None, FAST_STARTUP_FLAGS);
+    let records = (EXPECTED_BYTES + 10 * QUOTA_BYTES_PER_SEC) / RECORD_BYTES as u64;
+    let mut command = java_command(jars, None, FAST_STARTUP_FLAGS);
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--topic", PRODUCE_TOPIC, "--throughput", "-1"]);
-    command.args(["--num-records", &records.to_string(), "--record-size", &RECORD.to_string()]);
+    command.args(["--num-records", &records.to_string(), "--record-size", &RECORD_BYTES.to_string()]);
     command.args(["--command-property", &format!("bootstrap.servers={}", on.address)]);
     command.args([&format!("client.id={client}"), "delivery.timeout.ms=200000", "request.timeout.ms=100000"]);
     let started = now();
-    let output = run(&mut command, DEADLINE)?.stdout_text();
+    let output = run(&mut command, CLIENT_TIMEOUT)?.stdout_text();
     let line = output.lines().last().unwrap_or_default();
     let rate = line.split("sent, ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<f64>().ok());
     let rate = rate.ok_or_else(|| {
         TestError::Failed(format!("no rate found in the output {output} after {:?}", now() - started))
     })?;
-    Ok(rate * RECORD as f64)
+    Ok(rate * RECORD_BYTES as f64)
 }

@@ -1,19 +1,20 @@
 //! Three-node replication workloads: streams of batches, a follower catching up, and ten thousand partitions.
 
 use super::ingest::measure_fdatasync_us;
-use super::{Entry, LoadResult};
+use super::{LoadResult, WorkloadCase};
 use crate::admin;
 use crate::ceiling;
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODE_IDS};
 use crate::context::{BenchContext, CEILING, DurabilityModes, KAFKA, THALWEG, await_partition_dirs};
-use crate::load::background_clients::{pause, single_produce, with_background_load};
-use crate::load::consume::{ExpectedLog, check};
-use crate::load::produce::{Plan, run_pipelined};
+use crate::load::background_clients::{pause, single_record_produce_request, with_background_load};
+use crate::load::consume::{ExpectedLog, verify_partition};
+use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::replicas;
 use crate::load::stats::{LoadStats, StopCondition, run_parallel};
 use crate::metrics::{
-    BARE_REPLICAS_RATE, CATCH_UP_RATE, ContestantResults, FDATASYNC_P50, IDLE, LEADER_FAILOVER_TIME, MEMORY, P50, P99,
-    P99_UNDER_LOAD, P99_WITH_BARE_FOLLOWER, RATE, RoundMetrics, Row, SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
+    BARE_REPLICAS_RATE, BYTE_RATE, CATCH_UP_RATE, CaseResults, ContestantResults, FDATASYNC_P50, IDLE_CPU_USAGE,
+    LEADER_FAILOVER_TIME, P50, P99, P99_UNDER_LOAD, P99_WITH_BARE_FOLLOWER, RESIDENT_MEMORY, RoundMetrics,
+    SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
 };
 use crate::rounds::{BenchCase, Round, run_alternating, run_interleaved};
 use crate::wire::batch;
@@ -35,28 +36,29 @@ const CATCH_UP_RATE_FRACTION: f64 = 0.6;
 const IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long Kafka is warmed up before each case. The warm-up is long because three JVMs and their JIT compilers share
 /// two cores.
-const WARM_UP: Duration = Duration::from_secs(45);
+const KAFKA_WARM_UP_DURATION: Duration = Duration::from_secs(45);
 const MAX_WARM_UP_BYTES: u64 = 2 << 30;
 
 /// A producer that sends batches to a single partition.
 #[derive(Clone, Copy)]
-struct Stream {
+struct StreamCase {
     name: &'static str,
     batch_bytes: usize,
     max_in_flight: usize,
 }
 
-const STREAMS: [Stream; 3] = [
-    Stream { name: "cluster-ingest-64k", batch_bytes: 64 << 10, max_in_flight: 5 },
-    Stream { name: "cluster-ingest-1k-depth-64", batch_bytes: 1 << 10, max_in_flight: 64 },
-    Stream { name: "cluster-ingest-1k-depth-5", batch_bytes: 1 << 10, max_in_flight: 5 },
+const STREAM_CASES: [StreamCase; 3] = [
+    StreamCase { name: "cluster-ingest-64k", batch_bytes: 64 << 10, max_in_flight: 5 },
+    StreamCase { name: "cluster-ingest-1k-depth-64", batch_bytes: 1 << 10, max_in_flight: 64 },
+    StreamCase { name: "cluster-ingest-1k-depth-5", batch_bytes: 1 << 10, max_in_flight: 5 },
 ];
 
-pub(super) fn entries() -> Vec<Entry> {
-    let streams = STREAMS.map(|stream| Entry::new("cluster-ingest", stream.name, move |lab| stream.row(lab)));
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    let streams =
+        STREAM_CASES.map(|stream| WorkloadCase::new("cluster-ingest", stream.name, move |lab| stream.run_case(lab)));
     let others = [
-        Entry::new("cluster-catch-up", "cluster-catch-up", run_catch_up_case),
-        Entry::new("cluster-partitions", "cluster-partitions", run_many_partitions_case),
+        WorkloadCase::new("cluster-catch-up", "cluster-catch-up", run_catch_up_case),
+        WorkloadCase::new("cluster-partitions", "cluster-partitions", run_many_partitions_case),
     ];
     streams.into_iter().chain(others).collect()
 }
@@ -66,8 +68,8 @@ pub(super) fn await_topic(address: &str, topic: &str) -> Result<(), TestError> {
     admin::probe_partitions(address, topic, &[0], -1)
 }
 
-impl Stream {
-    fn row(self, lab: &BenchContext<'_>) -> Result<Row, TestError> {
+impl StreamCase {
+    fn run_case(self, lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
         let (kib, depth) = (self.batch_bytes >> 10, self.max_in_flight);
         let case = BenchCase {
             workload: "cluster-ingest",
@@ -83,7 +85,7 @@ impl Stream {
         let mut disk = ContestantResults::new(CEILING);
         let mut row = run_interleaved(lab.options, case, &lab.clusters(DurabilityModes::Both)?, |on, round| {
             if on.name == THALWEG && round.number > 0 {
-                disk.add(self.measure_disk_rate(lab)?.with(BARE_REPLICAS_RATE, self.bare_replication_rate(lab)?));
+                disk.add_round(self.measure_disk_rate(lab)?.with(BARE_REPLICAS_RATE, self.bare_replication_rate(lab)?));
             }
             self.run_round(lab, on, round)
         })?;
@@ -93,37 +95,47 @@ impl Stream {
 
     fn run_round(self, lab: &BenchContext<'_>, on: &Cluster, round: Round) -> Result<RoundMetrics, TestError> {
         let (address, topic) = (on.address(1), format!("{}-{}", self.name, round.number));
-        replicas::create_on_nodes(&address, &topic, &NODES, MIN_ISR_CONFIGS)?;
+        replicas::create_on_nodes(&address, &topic, &NODE_IDS, MIN_ISR_CONFIGS)?;
         await_topic(&address, &topic)?;
-        let batch = batch::batch(self.batch_bytes, 100);
-        let plan = Plan { topic: &topic, acks: -1, max_in_flight: self.max_in_flight, partitions: 0..1, batch: &batch };
+        let batch = batch::batch_of_size(self.batch_bytes, 100);
+        let plan = ProduceLoadPlan {
+            topic: &topic,
+            acks: -1,
+            max_in_flight: self.max_in_flight,
+            partitions: 0..1,
+            batch: &batch,
+        };
         let (time, bytes_max) = match on.name == KAFKA && round.number == 0 {
-            true => (WARM_UP, MAX_WARM_UP_BYTES),
+            true => (KAFKA_WARM_UP_DURATION, MAX_WARM_UP_BYTES),
             false => (lab.options.time, lab.options.bytes_max() / 3),
         };
         let (cpu, started) = (on.cpu_seconds()?, now());
         let stats = run_pipelined(&address, &plan, &StopCondition::new(time, bytes_max))?;
         let (seconds, cpu_seconds) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
         if round.should_verify {
-            check(&address, &topic, 0, &ExpectedLog::repeated_batch(&batch, stats.requests))?;
+            verify_partition(&address, &topic, 0, &ExpectedLog::repeated_batch(&batch, stats.requests))?;
         }
         let memory_mib = on.memory_mib()?;
-        delete(on, &topic)?;
+        delete_topic_and_wait(on, &topic)?;
         Ok(LoadResult { stats, seconds, cpu_seconds, memory_mib }.transfer_metrics())
     }
 
     /// Returns the throughput of three replicas without a broker, in MB/s.
     fn bare_replication_rate(self, lab: &BenchContext<'_>) -> Result<f64, TestError> {
-        let paths = NODES.map(|id| lab.scenario_context.path(&format!("replica-{id}")));
+        let paths = NODE_IDS.map(|id| lab.scenario_context.path(&format!("replica-{id}")));
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max() / 3);
-        let counts =
-            ceiling::replicas::replicate(&paths, &batch::batch(self.batch_bytes, 100), self.max_in_flight, &until)?;
+        let counts = ceiling::replicas::replicate(
+            &paths,
+            &batch::batch_of_size(self.batch_bytes, 100),
+            self.max_in_flight,
+            &until,
+        )?;
         Ok(counts.bytes as f64 * 1e3 / counts.latencies_ns.iter().sum::<u64>() as f64)
     }
 
     /// Measures the rate at which the disk accepts three synced copies.
     fn measure_disk_rate(self, lab: &BenchContext<'_>) -> Result<RoundMetrics, TestError> {
-        let paths = NODES.map(|id| lab.scenario_context.path(&format!("copy-{id}")));
+        let paths = NODE_IDS.map(|id| lab.scenario_context.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.max_in_flight];
         let (until, started) = (StopCondition::new(lab.options.time, lab.options.bytes_max() / 3), now());
         let mut counts = run_parallel(3, |at| {
@@ -132,7 +144,7 @@ impl Stream {
             while !until.is_reached(now(), counts.bytes) {
                 let from = now();
                 file.write_all_at(&block, counts.bytes).and_then(|()| file.sync_data()).context(path.display())?;
-                counts.add(block.len(), now() - from);
+                counts.record_request(block.len(), now() - from);
             }
             Ok(counts)
         })?;
@@ -140,19 +152,19 @@ impl Stream {
         paths.iter().try_for_each(|path| std::fs::remove_file(path).context(path.display()))?;
         let [round] = counts.quantiles_us([0.5]);
         Ok(RoundMetrics::default()
-            .with(RATE, rate)
+            .with(BYTE_RATE, rate)
             .with(P50, round)
             .with(FDATASYNC_P50, measure_fdatasync_us(&lab.scenario_context.path("fdatasync"))?))
     }
 }
 
 /// Deletes a topic and waits until its files are gone, so that their removal is not measured in the next round.
-fn delete(on: &Cluster, topic: &str) -> Result<(), TestError> {
-    admin::delete(&on.address(1), topic)?;
+fn delete_topic_and_wait(on: &Cluster, topic: &str) -> Result<(), TestError> {
+    admin::delete_topic(&on.address(1), topic)?;
     on.log_dirs().iter().try_for_each(|dir| await_partition_dirs(dir, &format!("{topic}-"), |count| count == 0))
 }
 
-fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let case = BenchCase {
         workload: "cluster-catch-up",
         name: "cluster-catch-up".to_owned(),
@@ -176,46 +188,48 @@ fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
     let address = on.address(1);
     let [unreplicated, missed, other] = ["alone", "missed", "other"].map(|name| format!("catch-up-{name}-{number}"));
-    for (topic, nodes) in [(&unreplicated, &NODES[..1]), (&missed, &NODES[..]), (&other, &NODES[..2])] {
+    for (topic, nodes) in [(&unreplicated, &NODE_IDS[..1]), (&missed, &NODE_IDS[..]), (&other, &NODE_IDS[..2])] {
         replicas::create_on_nodes(&address, topic, nodes, &[])?;
         await_topic(&address, topic)?;
     }
-    let batch = batch::batch(64 << 10, 100);
+    let batch = batch::batch_of_size(64 << 10, 100);
     let fill = |topic, acks| {
-        let (plan, started) = (Plan { topic, acks, max_in_flight: 5, partitions: 0..1, batch: &batch }, now());
+        let (plan, started) =
+            (ProduceLoadPlan { topic, acks, max_in_flight: 5, partitions: 0..1, batch: &batch }, now());
         let counts = run_pipelined(&address, &plan, &StopCondition::new(CLIENT_DEADLINE, lab.options.bytes_max()))?;
         Ok::<_, TestError>((counts.bytes as f64 / 1e6, (now() - started).as_secs_f64()))
     };
     let (megabytes, seconds) = fill(&unreplicated, 1)?;
     on.stop(3)?;
     fill(&missed, -1)?;
-    let requests = [single_produce(&other)];
+    let requests = [single_record_produce_request(&other)];
     let ((), mut baseline) = with_background_load(&address, &requests, || pause(lab.options.time))?;
     // Delete a topic before the follower catches up, because a VM writes to recently freed memory several times faster
     // than to other memory. The single-node rate that the catch-up is compared with is also measured after a deletion.
-    delete(on, &unreplicated)?;
+    delete_topic_and_wait(on, &unreplicated)?;
     let (elapsed, mut meanwhile) = with_background_load(&address, &requests, || {
         let started = now();
         on.restart(lab.scenario_context, 3)?;
         replicas::await_partitions(&address, &missed, 1, replicas::is_fully_replicated)?;
         Ok(now() - started)
     })?;
-    delete(on, &missed)?;
+    delete_topic_and_wait(on, &missed)?;
     let (bytes, rate) = (lab.options.bytes_max(), CATCH_UP_RATE_FRACTION * megabytes / seconds);
     let ((), mut control) = with_background_load(&address, &requests, || {
         ceiling::follower::simulate_catch_up(&lab.scenario_context.dir, bytes, rate)
     })?;
-    delete(on, &other)?;
+    delete_topic_and_wait(on, &other)?;
     let ([baseline_p99], [slow]) = (baseline[0].quantiles_us([0.99]), meanwhile[0].quantiles_us([0.99]));
-    let rates =
-        RoundMetrics::default().with(RATE, megabytes / seconds).with(CATCH_UP_RATE, megabytes / elapsed.as_secs_f64());
+    let rates = RoundMetrics::default()
+        .with(BYTE_RATE, megabytes / seconds)
+        .with(CATCH_UP_RATE, megabytes / elapsed.as_secs_f64());
     Ok(rates
         .with(P99, baseline_p99)
         .with(P99_UNDER_LOAD, slow)
         .with(P99_WITH_BARE_FOLLOWER, control[0].quantiles_us([0.99])[0]))
 }
 
-fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let case = BenchCase {
         workload: "cluster-partitions",
         name: "cluster-partitions".to_owned(),
@@ -234,11 +248,11 @@ fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 
 fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
     let (address, topic, other) = (on.address(1), format!("crowd-{number}"), format!("beside-crowd-{number}"));
-    replicas::create_on_nodes(&address, &other, &NODES, MIN_ISR_CONFIGS)?;
+    replicas::create_on_nodes(&address, &other, &NODE_IDS, MIN_ISR_CONFIGS)?;
     await_topic(&address, &other)?;
     let started = now();
     let ((), mut meanwhile) =
-        with_background_load(&address, &[single_produce(&other)], || create_large_topic(on, &topic))?;
+        with_background_load(&address, &[single_record_produce_request(&other)], || create_large_topic(on, &topic))?;
     let creation_time = now() - started;
     pause(IDLE_TIME)?;
     let cpu = on.cpu_seconds()?;
@@ -250,19 +264,23 @@ fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) 
     let led_again = now() - killed;
     on.restart(lab.scenario_context, 3)?;
     replicas::await_partitions(&address, &topic, PARTITIONS, replicas::is_fully_replicated)?;
-    delete(on, &topic).and_then(|()| delete(on, &other))?;
+    delete_topic_and_wait(on, &topic).and_then(|()| delete_topic_and_wait(on, &other))?;
     let [slow, slowest] = meanwhile[0].quantiles_us([0.99, 1.0]);
     let times = RoundMetrics::default()
         .with(TOPIC_CREATION_TIME, creation_time.as_secs_f64() * 1e3)
         .with(LEADER_FAILOVER_TIME, led_again.as_secs_f64() * 1e3);
-    Ok(times.with(P99_UNDER_LOAD, slow).with(SLOWEST_PRODUCE, slowest).with(IDLE, idle * 100.0).with(MEMORY, memory))
+    Ok(times
+        .with(P99_UNDER_LOAD, slow)
+        .with(SLOWEST_PRODUCE, slowest)
+        .with(IDLE_CPU_USAGE, idle * 100.0)
+        .with(RESIDENT_MEMORY, memory))
 }
 
 /// Creates the large topic and writes a record to each partition through its leader.
 fn create_large_topic(on: &Cluster, topic: &str) -> Result<(), TestError> {
     replicas::create_replicated(&on.address(1), topic, PARTITIONS, MIN_ISR_CONFIGS)?;
     let metadata = replicas::await_partitions(&on.address(1), topic, PARTITIONS, |partition| partition.leader >= 0)?;
-    NODES.into_iter().try_for_each(|id| {
+    NODE_IDS.into_iter().try_for_each(|id| {
         let led = metadata.partitions.iter().filter(|partition| partition.leader == id);
         admin::probe_partitions(
             &on.address(id),

@@ -1,10 +1,10 @@
 //! Share groups: the cost of delivering records individually, and how soon a released record is redelivered.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::share_groups::{Plan, consume, fill_topic, measure_handoff};
-use crate::metrics::{CPU_RECORDS, MEMORY, P50, P99, RECORDS, RoundMetrics, Row};
+use crate::load::share_groups::{ShareLoadPlan, consume, fill_topic, measure_handoff};
+use crate::metrics::{CPU_RECORDS, CaseResults, P50, P99, RECORD_RATE, RESIDENT_MEMORY, RoundMetrics};
 use crate::resource_usage;
 use crate::rounds::{BenchCase, Round, run_interleaved};
 use conformance::error::TestError;
@@ -15,15 +15,15 @@ const PARTITIONS: i32 = 10;
 /// that time.
 const BACKLOG_RECORDS_PER_SEC: f64 = 2e6;
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let entry = |members: usize| {
         let name = format!("shares-{members}");
-        Entry::new("shares", name.clone(), move |lab| run_consume_case(lab, &name, members))
+        WorkloadCase::new("shares", name.clone(), move |lab| run_consume_case(lab, &name, members))
     };
-    vec![entry(1), entry(10), entry(100), Entry::new("shares", "shares-released", run_redelivery_case)]
+    vec![entry(1), entry(10), entry(100), WorkloadCase::new("shares", "shares-released", run_redelivery_case)]
 }
 
-fn run_consume_case(lab: &BenchContext<'_>, name: &str, members: usize) -> Result<Row, TestError> {
+fn run_consume_case(lab: &BenchContext<'_>, name: &str, members: usize) -> Result<CaseResults, TestError> {
     let case = BenchCase {
         workload: "shares",
         name: name.to_owned(),
@@ -45,22 +45,22 @@ fn run_round(
     members: usize,
 ) -> Result<RoundMetrics, TestError> {
     let (topic, time) = (format!("{name}-{}", at.number), lab.options.time);
-    admin::create(&on.address, &topic, PARTITIONS, &[])?;
+    admin::create_topic(&on.address, &topic, PARTITIONS, &[])?;
     fill_topic(&on.address, &topic, PARTITIONS, (BACKLOG_RECORDS_PER_SEC * time.as_secs_f64()) as usize)?;
     let (mut cpu, mut started) = (0.0, now());
-    let count = consume(&on.address, &Plan { topic: &topic, members, time }, || {
+    let count = consume(&on.address, &ShareLoadPlan { topic: &topic, members, time }, || {
         (cpu, started) = (on.cpu_seconds()?, now());
         Ok(())
     })?;
     let (seconds, cpu) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
-    on.remove(&topic)?;
+    on.remove_topic(&topic)?;
     Ok(RoundMetrics::default()
-        .with(RECORDS, count as f64 / seconds)
+        .with(RECORD_RATE, count as f64 / seconds)
         .with(CPU_RECORDS, cpu / count as f64 * 1e6)
-        .with(MEMORY, resource_usage::memory_mib(on.pid())?))
+        .with(RESIDENT_MEMORY, resource_usage::memory_mib(on.pid())?))
 }
 
-fn run_redelivery_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_redelivery_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let case = BenchCase {
         workload: "shares",
         name: "shares-released".to_owned(),
@@ -69,9 +69,9 @@ fn run_redelivery_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     };
     run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
         let topic = format!("shares-released-{}", at.number);
-        admin::create(&on.address, &topic, 1, &[])?;
+        admin::create_topic(&on.address, &topic, 1, &[])?;
         let mut counts = measure_handoff(&on.address, &topic, lab.options.time)?;
-        on.remove(&topic)?;
+        on.remove_topic(&topic)?;
         let [p50, p99] = counts.quantiles_us([0.5, 0.99]);
         Ok(RoundMetrics::default().with(P50, p50).with(P99, p99))
     })

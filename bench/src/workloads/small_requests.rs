@@ -1,22 +1,23 @@
 //! Small requests over a few connections and over thousands.
 
-use super::{Entry, measure_load};
-use crate::ceiling::{CeilingConfig, Disk, IoModel};
+use super::{WorkloadCase, measure_load};
+use crate::ceiling::{CeilingConfig, DiskMode, IoModel};
 use crate::context::{BenchContext, DurabilityModes};
 use crate::load::many_connections::ConnectionSet;
 use crate::load::stats::StopCondition;
-use crate::metrics::{CPU_REQUEST, MEMORY, P50, P99, REQUESTS, RoundMetrics, Row};
+use crate::metrics::{CPU_REQUEST, CaseResults, P50, P99, REQUEST_RATE, RESIDENT_MEMORY, RoundMetrics};
 use crate::rounds::{BenchCase, run_interleaved};
 use conformance::error::TestError;
 
-const CEILING_CONFIG: CeilingConfig = CeilingConfig { io_model: IoModel::Events, disk: Disk::Discard };
+const CEILING_CONFIG: CeilingConfig = CeilingConfig { io_model: IoModel::Events, disk: DiskMode::Discard };
 
-pub(super) fn entries() -> Vec<Entry> {
-    let entry = |connections| Entry::new("rpc", format!("rpc-{connections}"), move |lab| run_case(lab, connections));
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    let entry =
+        |connections| WorkloadCase::new("rpc", format!("rpc-{connections}"), move |lab| run_case(lab, connections));
     [1, 100, 1_000, 5_000].map(entry).into()
 }
 
-fn run_case(lab: &BenchContext<'_>, connections: usize) -> Result<Row, TestError> {
+fn run_case(lab: &BenchContext<'_>, connections: usize) -> Result<CaseResults, TestError> {
     let contestants = lab.contestants(CEILING_CONFIG, DurabilityModes::Default)?;
     // Only one contestant has its connections open at a time.
     let case = BenchCase {
@@ -31,10 +32,10 @@ fn run_case(lab: &BenchContext<'_>, connections: usize) -> Result<Row, TestError
         let [p50, p99] = done.stats.quantiles_us([0.5, 0.99]);
         let requests = done.stats.requests as f64;
         Ok(RoundMetrics::default()
-            .with(REQUESTS, requests / done.seconds)
+            .with(REQUEST_RATE, requests / done.seconds)
             .with(CPU_REQUEST, done.cpu_seconds / requests * 1e6)
             .with(P50, p50)
             .with(P99, p99)
-            .with(MEMORY, done.memory_mib))
+            .with(RESIDENT_MEMORY, done.memory_mib))
     })
 }

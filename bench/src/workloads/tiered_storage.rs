@@ -3,19 +3,20 @@
 //! The remote store is a local directory. Its files are evicted from the page cache before each read, so that both this
 //! process and the node read from disk. A round transfers 1 GiB for each second given in `--seconds`.
 
-use super::Entry;
+use super::WorkloadCase;
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, CEILING, THALWEG};
 use crate::load::background_clients::{BackgroundRequest, with_background_load};
-use crate::load::consume::fetched;
+use crate::load::consume::parse_fetch_response;
 use crate::load::end_to_end;
-use crate::load::produce::{Plan, run_pipelined};
+use crate::load::produce::{ProduceLoadPlan, run_pipelined};
 use crate::load::replicas;
 use crate::load::stats::{LoadStats, StopCondition};
 use crate::metrics::{
-    BARE_RELAY_RATE, ContestantResults, MEMORY, NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X, P99, P99_E2E,
-    P99_E2E_UNDER_LOAD, P99_UNDER_LOAD, P99_WITH_BARE_RELAY, RATE, RoundMetrics, Row,
+    BARE_RELAY_RATE, BYTE_RATE, CaseResults, ContestantResults, P99, P99_E2E, P99_E2E_UNDER_LOAD, P99_UNDER_LOAD,
+    P99_WITH_BARE_RELAY, REPLICA_SYNC_TIME_1X_REMOTE, REPLICA_SYNC_TIME_5X_REMOTE, REPLICA_SYNC_TIME_20X_REMOTE,
+    RESIDENT_MEMORY, RoundMetrics,
 };
 use crate::resource_usage;
 use crate::rounds::BenchCase;
@@ -42,16 +43,19 @@ const CHUNK_BYTES: usize = 4 << 20;
 /// The consumer's fetch size, typical of a high-throughput client.
 const FETCH_BYTES: i32 = 4 << 20;
 /// The timeout for uploading everything to the store.
-const DEADLINE: Duration = Duration::from_secs(600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// The amounts of remote data at which a replica is added, as multiples of the local data.
 const REMOTE_DATA_MULTIPLES: [u64; 3] = [1, 5, 20];
 
-pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("tiers", "tiers-read", read), Entry::new("tiers-replica", "tiers-replica", replica)]
+pub(super) fn entries() -> Vec<WorkloadCase> {
+    vec![
+        WorkloadCase::new("tiers", "tiers-read", run_remote_read_case),
+        WorkloadCase::new("tiers-replica", "tiers-replica", run_new_replica_case),
+    ]
 }
 
 /// Configures a node to upload segments promptly.
-fn tiered(plan: node::Plan, store: &Path) -> node::Plan {
+fn with_tiered_storage(plan: node::LaunchConfig, store: &Path) -> node::LaunchConfig {
     [
         ("remote.log.storage.system.enable", "true"),
         ("rsm.config.storage.backend.class", "FileSystemStorage"),
@@ -66,9 +70,9 @@ fn tiered(plan: node::Plan, store: &Path) -> node::Plan {
 }
 
 fn fill_cold_topic(address: &str, bytes: u64) -> Result<(), TestError> {
-    let batch = batch::batch(256 << 10, 1_000);
-    let plan = Plan { topic: COLD_TOPIC, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
-    run_pipelined(address, &plan, &StopCondition::new(DEADLINE, bytes)).map(drop)
+    let batch = batch::batch_of_size(256 << 10, 1_000);
+    let plan = ProduceLoadPlan { topic: COLD_TOPIC, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
+    run_pipelined(address, &plan, &StopCondition::new(UPLOAD_TIMEOUT, bytes)).map(drop)
 }
 
 /// Waits until a partition has at most `left_bytes` on disk.
@@ -79,7 +83,7 @@ fn await_offload(dir: &Path, left_bytes: u64) -> Result<(), TestError> {
         Ok((logs.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum::<u64>() <= left_bytes)
             .then_some(()))
     };
-    poll_until(DEADLINE, || format!("{} still has more than {left_bytes} bytes", dir.display()), local_bytes)
+    poll_until(UPLOAD_TIMEOUT, || format!("{} still has more than {left_bytes} bytes", dir.display()), local_bytes)
 }
 
 /// Returns the segments in the store, in order.
@@ -148,7 +152,7 @@ fn read_topic(address: &str, target_bytes: u64) -> Result<u64, TestError> {
     let (mut offset, mut bytes) = (0, 0);
     while bytes < target_bytes {
         let reply = connection.round_trip(&mut requests::fetch(COLD_TOPIC, 0, offset, FETCH_BYTES))?;
-        let found = fetched(reply, COLD_TOPIC).context(format!("at offset {offset}"))?;
+        let found = parse_fetch_response(reply, COLD_TOPIC).context(format!("at offset {offset}"))?;
         ensure(offset < found.high_watermark, || format!("{COLD_TOPIC} ends at {offset}, after {bytes} bytes"))?;
         // The response contains no batches if the remote read took longer than the fetch's maximum wait time.
         offset = batch::for_each_batch(found.records, offset, |view| {
@@ -170,7 +174,7 @@ fn with_tailing_consumer(
     std::thread::scope(|scope| {
         let working = scope.spawn(work);
         while !working.is_finished() {
-            let plan = end_to_end::Plan { topic: TAILED_TOPIC, acks: -1, record: 200, start: *written };
+            let plan = end_to_end::LatencyLoadPlan { topic: TAILED_TOPIC, acks: -1, record: 200, start: *written };
             counts.merge(end_to_end::run_at_fixed_rate(address, &plan, count, gap)?);
             *written += i64::from(count);
         }
@@ -179,13 +183,13 @@ fn with_tailing_consumer(
     Ok(counts.quantiles_us([0.99])[0])
 }
 
-fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_remote_read_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let store = lab.scenario_context.path("tiers-read");
-    let on = lab.start(THALWEG, &tiered(lab.plan(THALWEG)?, &store))?;
+    let on = lab.start_dedicated_node(THALWEG, &with_tiered_storage(lab.launch_plan(THALWEG)?, &store))?;
     let segment = SEGMENT_BYTES.to_string();
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.bytes", &*segment)];
-    admin::create(&on.address, COLD_TOPIC, 1, &configs)?;
-    [HOT_TOPIC, TAILED_TOPIC].into_iter().try_for_each(|topic| admin::create(&on.address, topic, 1, &[]))?;
+    admin::create_topic(&on.address, COLD_TOPIC, 1, &configs)?;
+    [HOT_TOPIC, TAILED_TOPIC].into_iter().try_for_each(|topic| admin::create_topic(&on.address, topic, 1, &[]))?;
     fill_cold_topic(&on.address, lab.options.bytes_max() + SEGMENT_BYTES)?;
     await_offload(&on.partition_dir(COLD_TOPIC, 0), SEGMENT_BYTES)?;
     let objects = remote_segments(&store)?;
@@ -204,7 +208,7 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         // that the machine is equally loaded in both.
         let (bytes, mut baseline) = with_background_load(&on.address, &hot, || read_store(&objects))?;
         let [baseline_p99] = baseline[0].quantiles_us([0.99]);
-        itself.add(RoundMetrics::default().with(RATE, bytes as f64 / 1e6 / (now() - started).as_secs_f64()));
+        itself.add_round(RoundMetrics::default().with(BYTE_RATE, bytes as f64 / 1e6 / (now() - started).as_secs_f64()));
         evict_from_page_cache(&objects)?;
         let started = now();
         let (bytes, mut meanwhile) = with_background_load(&on.address, &hot, || read_topic(&on.address, bytes))?;
@@ -212,10 +216,10 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         let rate = bytes as f64 / 1e6 / (now() - started).as_secs_f64();
         let memory = resource_usage::memory_mib(on.pid())?;
         let measure = RoundMetrics::default()
-            .with(RATE, rate)
+            .with(BYTE_RATE, rate)
             .with(P99, baseline_p99)
             .with(P99_UNDER_LOAD, slow)
-            .with(MEMORY, memory);
+            .with(RESIDENT_MEMORY, memory);
         evict_from_page_cache(&objects)?;
         let started = now();
         let (_, mut control) = with_background_load(&on.address, &hot, || send_remote_segments(&objects))?;
@@ -225,7 +229,7 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         let baseline_p99 = with_tailing_consumer(&on.address, &mut written, || read_store(&objects))?;
         evict_from_page_cache(&objects)?;
         let slow = with_tailing_consumer(&on.address, &mut written, || read_topic(&on.address, bytes))?;
-        through.add(measure.with(P99_E2E, baseline_p99).with(P99_E2E_UNDER_LOAD, slow));
+        through.add_round(measure.with(P99_E2E, baseline_p99).with(P99_E2E_UNDER_LOAD, slow));
     }
     on.stop()?;
     let case = BenchCase {
@@ -241,14 +245,14 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         ),
         guarantee: "default settings",
     };
-    Ok(case.row(vec![itself, through]))
+    Ok(case.into_case_results(vec![itself, through]))
 }
 
 /// Runs two nodes, and adds and removes a replica on the second.
-fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_new_replica_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let store = lab.scenario_context.path("tiers-replica");
-    let plans = [(); 2].map(|()| lab.plan(THALWEG).map(|plan| tiered(plan, &store)));
-    let plans = node::Plan::static_cluster(plans.into_iter().collect::<Result<Vec<_>, _>>()?);
+    let plans = [(); 2].map(|()| lab.launch_plan(THALWEG).map(|plan| with_tiered_storage(plan, &store)));
+    let plans = node::LaunchConfig::static_cluster(plans.into_iter().collect::<Result<Vec<_>, _>>()?);
     for plan in &plans {
         plan.format(lab.scenario_context, &[])?;
     }
@@ -264,7 +268,11 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     replicas::create_on_nodes(&address, COLD_TOPIC, &[1], &configs)?;
     admin::probe_partitions(&address, COLD_TOPIC, &[0], 1)?;
     let (mut filled, mut results) = (0, ContestantResults::new(THALWEG));
-    for (share, metric) in REMOTE_DATA_MULTIPLES.into_iter().zip([NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X]) {
+    for (share, metric) in REMOTE_DATA_MULTIPLES.into_iter().zip([
+        REPLICA_SYNC_TIME_1X_REMOTE,
+        REPLICA_SYNC_TIME_5X_REMOTE,
+        REPLICA_SYNC_TIME_20X_REMOTE,
+    ]) {
         let target_bytes = unit * (share + 1);
         fill_cold_topic(&address, target_bytes - filled)?;
         filled = target_bytes;
@@ -273,7 +281,7 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         println!(
             "    a replica with {share} times the local {unit} bytes in tiered storage is in sync after {elapsed:?}"
         );
-        results.add(RoundMetrics::default().with(metric, elapsed.as_secs_f64() * 1e3));
+        results.add_round(RoundMetrics::default().with(metric, elapsed.as_secs_f64() * 1e3));
     }
     for node in nodes {
         node.kill()?;
@@ -288,5 +296,5 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         ),
         guarantee: "default settings",
     };
-    Ok(case.row(vec![results]))
+    Ok(case.into_case_results(vec![results]))
 }

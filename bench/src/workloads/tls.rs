@@ -1,11 +1,11 @@
 //! Many TLS connections: the cost of an idle one, and the effect of a thousand handshakes per second on other clients.
 
-use super::{Entry, FSYNC_GUARANTEE};
+use super::{FSYNC_GUARANTEE, WorkloadCase};
 use crate::admin;
 use crate::connection::Connection;
 use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
-use crate::load::background_clients::{pause, single_produce, with_background_load};
-use crate::metrics::{CONNECTION, HANDSHAKE_RATE, P99, P99_UNDER_LOAD, RoundMetrics, Row};
+use crate::load::background_clients::{pause, single_record_produce_request, with_background_load};
+use crate::metrics::{CaseResults, HANDSHAKE_RATE, MEMORY_PER_CONNECTION, P99, P99_UNDER_LOAD, RoundMetrics};
 use crate::options::Options;
 use crate::resource_usage;
 use crate::rounds::{BenchCase, run_interleaved};
@@ -15,27 +15,27 @@ use conformance::process::now;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const IDLE: usize = 10_000;
+const IDLE_CONNECTIONS: usize = 10_000;
 /// Handshakes per second.
 const HANDSHAKES_PER_SEC: u32 = 1_000;
 /// The number of handshaking threads. A single one would sit idle while waiting for the broker.
-const CLIENTS: u32 = 2;
+const HANDSHAKE_THREADS: u32 = 2;
 const TOPIC: &str = "beside-handshakes";
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     vec![
-        Entry::new("tls-idle", format!("tls-idle-{IDLE}"), idle),
-        Entry::new("tls-handshakes", format!("tls-handshakes-{HANDSHAKES_PER_SEC}"), run_handshakes_case),
+        WorkloadCase::new("tls-idle", format!("tls-idle-{IDLE_CONNECTIONS}"), run_idle_connections_case),
+        WorkloadCase::new("tls-handshakes", format!("tls-handshakes-{HANDSHAKES_PER_SEC}"), run_handshakes_case),
     ]
 }
 
-fn idle(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_idle_connections_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let contestants = lab.nodes(DurabilityModes::Tls)?;
     let case = BenchCase {
         workload: "tls-idle",
-        name: format!("tls-idle-{IDLE}"),
+        name: format!("tls-idle-{IDLE_CONNECTIONS}"),
         load: format!(
-            "{IDLE} TLS 1.3 connections that are idle after one request; memory is the increase that they cause"
+            "{IDLE_CONNECTIONS} TLS 1.3 connections that are idle after one request; memory is the increase that they cause"
         ),
         guarantee: "none: nothing is written",
     };
@@ -46,20 +46,20 @@ fn idle(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     run_interleaved(&options, case, &contestants, |on, _| {
         let mut request = requests::metadata(&[]);
         let mut open = Vec::new();
-        for _ in 0..IDLE {
+        for _ in 0..IDLE_CONNECTIONS {
             let mut connection = Connection::open(&on.address)?;
             connection.round_trip(&mut request)?;
             open.push(connection.into_idle());
         }
-        let each = (resource_usage::memory_mib(on.pid())? - before[on.name]) * 1024.0 / IDLE as f64;
-        Ok(RoundMetrics::default().with(CONNECTION, each))
+        let each = (resource_usage::memory_mib(on.pid())? - before[on.name]) * 1024.0 / IDLE_CONNECTIONS as f64;
+        Ok(RoundMetrics::default().with(MEMORY_PER_CONNECTION, each))
     })
 }
 
-fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     let contestants = lab.nodes(DurabilityModes::Tls)?;
     for on in &contestants {
-        admin::create(&on.address, TOPIC, 1, on.fsync_configs)?;
+        admin::create_topic(&on.address, TOPIC, 1, on.fsync_configs)?;
     }
     let case = BenchCase {
         workload: "tls-handshakes",
@@ -71,7 +71,7 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         guarantee: FSYNC_GUARANTEE,
     };
     run_interleaved(lab.options, case, &contestants, |on, _| {
-        let requests = [single_produce(TOPIC)];
+        let requests = [single_record_produce_request(TOPIC)];
         let ((), mut baseline) = with_background_load(&on.address, &requests, || pause(lab.options.time))?;
         let (handshake_rate, mut busy) =
             with_background_load(&on.address, &requests, || generate_handshakes(on, lab.options.time))?;
@@ -82,7 +82,7 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 
 /// Opens connections on a schedule and returns the achieved rate per second.
 fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, TestError> {
-    let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / HANDSHAKES_PER_SEC);
+    let (started, gap) = (now(), Duration::from_secs(1) * HANDSHAKE_THREADS / HANDSHAKES_PER_SEC);
     let each = |_| {
         // Run this client thread at the lowest priority, because real clients compute their half of the handshake on
         // other machines and take no CPU from the broker.
@@ -96,7 +96,7 @@ fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, Test
         Ok::<u32, TestError>(opened)
     };
     let opened = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || each(client))).collect();
+        let threads: Vec<_> = (0..HANDSHAKE_THREADS).map(|client| scope.spawn(move || each(client))).collect();
         let panicked = |_| TestError::Failed("a client's thread panicked".to_owned());
         threads.into_iter().map(|thread| thread.join().map_err(panicked).flatten()).sum::<Result<u32, TestError>>()
     })?;

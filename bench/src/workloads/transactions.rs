@@ -2,16 +2,16 @@
 //!
 //! These cases use dedicated nodes, because making Kafka fsync its coordinator's log requires a broker setting.
 
-use super::{Entry, measure_load};
+use super::{WorkloadCase, measure_load};
 use crate::admin;
 use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG, warm_up_jvm};
 use crate::load::background_clients::{BackgroundRequest, with_background_load};
 use crate::load::produce;
 use crate::load::stats::{LoadStats, StopCondition};
-use crate::load::transactions::{Plan, alter_topic_configs, commit, fill_keyed_topic};
+use crate::load::transactions::{TransactionLoadPlan, alter_topic_configs, commit_transactions, fill_keyed_topic};
 use crate::metrics::{
-    COMMIT, COMPACTION_CPU, COMPACTION_TIME, CPU_REQUEST, GROUP_COMMIT, MEMORY, P50, P99, P99_UNDER_LOAD, REQUESTS,
-    RETAINED_SIZE, RoundMetrics, Row,
+    COMMIT_LATENCY_P50, COMPACTION_CPU, COMPACTION_TIME, CPU_REQUEST, CaseResults, GROUP_COMMIT, P50, P99,
+    P99_UNDER_LOAD, REQUEST_RATE, RESIDENT_MEMORY, RETAINED_SIZE, RoundMetrics,
 };
 use crate::resource_usage;
 use crate::rounds::{BenchCase, Round, run_interleaved};
@@ -31,17 +31,17 @@ const KEYS: u64 = 1_000_000;
 const BASELINE_PRODUCE_TIME: Duration = Duration::from_millis(200);
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) fn entries() -> Vec<Entry> {
+pub(super) fn entries() -> Vec<WorkloadCase> {
     let entry = |producers: usize| {
         let name = format!("transactions-{producers}");
-        Entry::new("transactions", name.clone(), move |lab| transactions(lab, &name, producers))
+        WorkloadCase::new("transactions", name.clone(), move |lab| run_transactions_case(lab, &name, producers))
     };
-    vec![entry(1), entry(100), Entry::new("compaction", "compaction", run_compaction_case)]
+    vec![entry(1), entry(100), WorkloadCase::new("compaction", "compaction", run_compaction_case)]
 }
 
 /// Starts the Thalweg and Kafka nodes. The settings in `both` apply to both brokers, and the settings in `kafka` apply
 /// only to Kafka.
-fn nodes(
+fn start_nodes(
     lab: &BenchContext<'_>,
     both: &[(&str, &str)],
     kafka: &[(&str, &str)],
@@ -52,9 +52,11 @@ fn nodes(
             continue;
         }
         let extra_configs = if name == KAFKA { kafka } else { &[] };
-        let plan =
-            both.iter().chain(extra_configs).fold(lab.plan(name)?, |plan, (key, value)| plan.with_config(key, value));
-        let node = lab.start(name, &plan)?;
+        let plan = both
+            .iter()
+            .chain(extra_configs)
+            .fold(lab.launch_plan(name)?, |plan, (key, value)| plan.with_config(key, value));
+        let node = lab.start_dedicated_node(name, &plan)?;
         if name == KAFKA {
             warm_up_jvm(&node)?;
         }
@@ -73,8 +75,8 @@ fn stop_nodes(nodes: Vec<Rc<BrokerUnderTest>>) -> Result<(), TestError> {
     Ok(())
 }
 
-fn transactions(lab: &BenchContext<'_>, name: &str, producers: usize) -> Result<Row, TestError> {
-    let nodes = nodes(lab, &[], &[("log.flush.interval.messages", "1")])?;
+fn run_transactions_case(lab: &BenchContext<'_>, name: &str, producers: usize) -> Result<CaseResults, TestError> {
+    let nodes = start_nodes(lab, &[], &[("log.flush.interval.messages", "1")])?;
     let case = BenchCase {
         workload: "transactions",
         name: name.to_owned(),
@@ -96,36 +98,37 @@ fn run_round(
     producers: usize,
 ) -> Result<RoundMetrics, TestError> {
     let topic = format!("{name}-{}", at.number);
-    admin::create(&on.address, &topic, PARTITIONS, &[])?;
-    let plan = Plan { topic: &topic, partitions: PARTITIONS, producers, time: lab.options.time };
+    admin::create_topic(&on.address, &topic, PARTITIONS, &[])?;
+    let plan = TransactionLoadPlan { topic: &topic, partitions: PARTITIONS, producers, time: lab.options.time };
     let mut commits = LoadStats::default();
     let mut done = measure_load(on, || {
-        let committed = commit(&on.address, &plan)?;
+        let committed = commit_transactions(&on.address, &plan)?;
         commits = committed.commit_stats;
         Ok(committed.transactions)
     })?;
-    let batch = batch::records(1, 100);
-    let baseline = produce::Plan { topic: &topic, acks: -1, max_in_flight: 1, partitions: 0..1, batch: &batch };
+    let batch = batch::batch_with_record_count(1, 100);
+    let baseline =
+        produce::ProduceLoadPlan { topic: &topic, acks: -1, max_in_flight: 1, partitions: 0..1, batch: &batch };
     let mut baseline =
         produce::run_pipelined(&on.address, &baseline, &StopCondition::new(BASELINE_PRODUCE_TIME, u64::MAX))?;
-    on.remove(&topic)?;
+    on.remove_topic(&topic)?;
     let ([commit], [group_commit]) = (commits.quantiles_us([0.5]), baseline.quantiles_us([0.5]));
     let [p50, p99] = done.stats.quantiles_us([0.5, 0.99]);
     let count = done.stats.requests as f64;
     Ok(RoundMetrics::default()
-        .with(REQUESTS, count / done.seconds)
+        .with(REQUEST_RATE, count / done.seconds)
         .with(CPU_REQUEST, done.cpu_seconds / count * 1e6)
-        .with(COMMIT, commit)
+        .with(COMMIT_LATENCY_P50, commit)
         .with(GROUP_COMMIT, group_commit)
         .with(P50, p50)
         .with(P99, p99)
-        .with(MEMORY, done.memory_mib))
+        .with(RESIDENT_MEMORY, done.memory_mib))
 }
 
-fn run_compaction_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+fn run_compaction_case(lab: &BenchContext<'_>) -> Result<CaseResults, TestError> {
     // Delay the deletion of old segments, as the default settings do.
     let settings = [("log.cleaner.backoff.ms", "200"), ("log.segment.delete.delay.ms", "60000")];
-    let nodes = nodes(lab, &settings, &[])?;
+    let nodes = start_nodes(lab, &settings, &[])?;
     let case = BenchCase {
         workload: "compaction",
         name: "compaction".to_owned(),
@@ -141,10 +144,10 @@ fn run_compaction_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 
 fn measure_compaction(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -> Result<RoundMetrics, TestError> {
     let (topic, other_topic) = (format!("compaction-{}", at.number), format!("beside-{}", at.number));
-    admin::create(&on.address, &topic, 1, &[("segment.bytes", "104857600")])?;
-    admin::create(&on.address, &other_topic, 1, on.fsync_configs)?;
+    admin::create_topic(&on.address, &topic, 1, &[("segment.bytes", "104857600")])?;
+    admin::create_topic(&on.address, &other_topic, 1, on.fsync_configs)?;
     fill_keyed_topic(&on.address, &topic, RECORDS, KEYS)?;
-    let one = batch::records(1, 200);
+    let one = batch::batch_with_record_count(1, 200);
     let request = requests::produce(&other_topic, -1, 0..1, &one);
     let requests =
         [BackgroundRequest { name: "Produce", request, error_code_position: 4 + 4 + 2 + other_topic.len() + 4 + 4 }];
@@ -170,8 +173,8 @@ fn measure_compaction(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -
     let (seconds, cpu) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
     let cpu = cpu - cpu_per_request * busy[0].requests as f64;
     let (memory, retained_bytes) = (resource_usage::memory_mib(on.pid())?, segments_size_bytes(&dir)?);
-    on.remove(&topic)?;
-    on.remove(&other_topic)?;
+    on.remove_topic(&topic)?;
+    on.remove_topic(&other_topic)?;
     let ([baseline_p99], [meanwhile]) = (baseline[0].quantiles_us([0.99]), busy[0].quantiles_us([0.99]));
     Ok(RoundMetrics::default()
         .with(COMPACTION_TIME, seconds)
@@ -179,7 +182,7 @@ fn measure_compaction(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -
         .with(P99, baseline_p99)
         .with(P99_UNDER_LOAD, meanwhile)
         .with(RETAINED_SIZE, retained_bytes as f64 / 1e6)
-        .with(MEMORY, memory))
+        .with(RESIDENT_MEMORY, memory))
 }
 
 /// Returns the total size of a partition's segments, excluding files awaiting deletion.

@@ -12,7 +12,7 @@ use streams::Json;
 use streams::dsl::{StreamsBuilder, TimeWindows, Windowed};
 
 /// The SQL version of the topology. Each query writes a topic that the next one reads.
-pub const SQL: &str = include_str!("surge.sql");
+pub const TOPOLOGY_SQL: &str = include_str!("surge.sql");
 
 /// A ride request. Records in `ride-requests` are keyed by passenger.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn sql_in_guide_matches_surge_sql_file() {
         let page = include_str!("../../../docs/book/sql.md");
-        assert!(page.contains(super::SQL.trim()), "the statements in docs/book/sql.md differ from surge.sql");
+        assert!(page.contains(super::TOPOLOGY_SQL.trim()), "the statements in docs/book/sql.md differ from surge.sql");
     }
 
     #[test]

@@ -41,28 +41,28 @@ fn main() {
     let is_served = |frame: &&Vec<u8>| served.contains(&i16::from_be_bytes([frame[0], frame[1]]));
     let frames: Vec<_> = seeds["frame"].iter().filter(is_served).cloned().collect();
     seeds.insert("node", node::request_sequences(&frames));
-    batches(&mut seeds);
-    metadata(&mut seeds, &vectors);
-    coordinator(&mut seeds, &vectors);
+    add_batch_seeds(&mut seeds);
+    add_metadata_seeds(&mut seeds, &vectors);
+    add_coordinator_seeds(&mut seeds, &vectors);
     add_golden_seeds(&mut seeds);
     add_text_seeds(&mut seeds);
     add_write_ahead_seeds(&mut seeds);
-    schemas::add(&mut seeds);
-    services::add(&mut seeds);
+    schemas::add_schema_seeds(&mut seeds);
+    services::add_service_seeds(&mut seeds);
     for (target, mut inputs) in seeds {
         inputs.retain(|input| input.len() <= SEED_BYTES_MAX);
         inputs.sort();
         inputs.dedup();
-        write(target, &inputs);
+        write_seed_file(target, &inputs);
     }
 }
 
-fn root() -> PathBuf {
+fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+fn read_repo_file(path: &str) -> String {
+    std::fs::read_to_string(repo_root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 fn decode_hex(text: &str) -> Vec<u8> {
@@ -70,8 +70,8 @@ fn decode_hex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map_while(digit).collect()
 }
 
-fn write(target: &str, inputs: &[Vec<u8>]) {
-    let path = root().join(format!("fuzz/seeds/{target}.txt"));
+fn write_seed_file(target: &str, inputs: &[Vec<u8>]) {
+    let path = repo_root().join(format!("fuzz/seeds/{target}.txt"));
     let old = std::fs::read_to_string(&path).unwrap_or_default();
     let found = old.split_once(REGRESSION_MARKER).map_or("", |(_, found)| found);
     let mut out = String::new();
@@ -91,7 +91,7 @@ fn load_test_vectors() -> Vec<TestVector> {
         Some((low.parse().ok()?, high.parse().ok()?))
     };
     for file in ["requests", "responses", "metadata", "log"] {
-        for line in read(&format!("crates/common/protocol/vectors/{file}.txt")).lines() {
+        for line in read_repo_file(&format!("crates/common/protocol/vectors/{file}.txt")).lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [name, _] => name.clone_into(&mut message),
                 [kind, versions, bytes, _] if bytes != "refused" => vectors.push(TestVector {
@@ -155,8 +155,8 @@ fn decode_base64(text: &str) -> Vec<u8> {
     out
 }
 
-fn batches(seeds: &mut Seeds) {
-    for line in read("crates/common/record/testdata/kafka-batches.txt").lines() {
+fn add_batch_seeds(seeds: &mut Seeds) {
+    for line in read_repo_file("crates/common/record/testdata/kafka-batches.txt").lines() {
         let Some((_, encoded)) = line.split_once(' ') else { continue };
         let bytes = decode_base64(encoded);
         seeds.entry("batch").or_default().push([&[0, 0][..], &bytes].concat());
@@ -174,7 +174,7 @@ fn batches(seeds: &mut Seeds) {
     }
 }
 
-fn metadata(seeds: &mut Seeds, vectors: &[TestVector]) {
+fn add_metadata_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     let mut frames = Vec::new();
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Record") else { continue };
@@ -198,7 +198,7 @@ fn metadata(seeds: &mut Seeds, vectors: &[TestVector]) {
     }
 }
 
-fn coordinator(seeds: &mut Seeds, vectors: &[TestVector]) {
+fn add_coordinator_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Key") else { continue };
         let values = vectors.iter().filter(|value| value.message == format!("{name}Value"));
@@ -213,7 +213,7 @@ fn coordinator(seeds: &mut Seeds, vectors: &[TestVector]) {
             }
         }
     }
-    for line in read("crates/common/protocol/testdata/kafka-embedded.txt").lines() {
+    for line in read_repo_file("crates/common/protocol/testdata/kafka-embedded.txt").lines() {
         if let [kind, _, bytes, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             let kind = u8::from(kind == "assignment");
             seeds.entry("embedded").or_default().push([&[kind][..], &decode_hex(bytes)].concat());
@@ -222,7 +222,7 @@ fn coordinator(seeds: &mut Seeds, vectors: &[TestVector]) {
 }
 
 fn add_golden_seeds(seeds: &mut Seeds) {
-    let data = root().join("crates/storage/partition-log/tests/golden/data");
+    let data = repo_root().join("crates/storage/partition-log/tests/golden/data");
     for (choice, partition) in
         ["codecs-0", "compacted-0", "epochs-0", "rolled-0", "trimmed-0", "txn-0"].iter().enumerate()
     {

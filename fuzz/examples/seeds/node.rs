@@ -31,7 +31,7 @@ fn with_time_prefix(frame: &[u8]) -> Vec<u8> {
     [&[1][..], &(frame.len() as u16).to_be_bytes(), frame].concat()
 }
 
-fn create() -> Vec<u8> {
+fn create_topics_request() -> Vec<u8> {
     let config = CreatableTopicConfig { name: "retention.ms".into(), value: Some("1000".into()), ..Default::default() };
     let topic = CreatableTopic {
         name: "t".into(),
@@ -44,7 +44,7 @@ fn create() -> Vec<u8> {
     encode_fuzz_input(ApiKey::CreateTopics, 7, &request)
 }
 
-fn produce(acks: i16) -> Vec<u8> {
+fn produce_request(acks: i16) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     for value in [&b"a"[..], b"b"] {
         let timestamp = types::Timestamp(1_750_000_000_000);
@@ -57,7 +57,7 @@ fn produce(acks: i16) -> Vec<u8> {
     encode_fuzz_input(ApiKey::Produce, 9, &request)
 }
 
-fn fetch(session_id: i32, session_epoch: i32) -> Vec<u8> {
+fn fetch_request(session_id: i32, session_epoch: i32) -> Vec<u8> {
     let partition = FetchPartition { partition: 0, fetch_offset: 0, partition_max_bytes: 9_000, ..Default::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
     let request = FetchRequest {
@@ -92,7 +92,12 @@ fn delete_records() -> Vec<u8> {
     )
 }
 
-fn alter(resource_type: i8, resource_name: &'static str, name: &'static str, value: &'static str) -> Vec<u8> {
+fn alter_configs_request(
+    resource_type: i8,
+    resource_name: &'static str,
+    name: &'static str,
+    value: &'static str,
+) -> Vec<u8> {
     let config = AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() };
     let resource = AlterConfigsResource {
         resource_type,
@@ -104,12 +109,12 @@ fn alter(resource_type: i8, resource_name: &'static str, name: &'static str, val
     encode_fuzz_input(ApiKey::IncrementalAlterConfigs, 1, &request)
 }
 
-fn coordinator(group: &'static str) -> Vec<u8> {
+fn find_coordinator_request(group: &'static str) -> Vec<u8> {
     let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
     encode_fuzz_input(ApiKey::FindCoordinator, 4, &request)
 }
 
-fn join(group: &'static str) -> Vec<u8> {
+fn join_group_request(group: &'static str) -> Vec<u8> {
     let protocol = JoinGroupRequestProtocol {
         name: "range".into(),
         metadata: vec![0, 1, 0, 0, 0, 1, 0, 1, b't', 255, 255, 255, 255, 0, 0, 0, 0].into(),
@@ -126,7 +131,7 @@ fn join(group: &'static str) -> Vec<u8> {
     encode_fuzz_input(ApiKey::JoinGroup, 3, &request)
 }
 
-fn consumer(group: &'static str, regex: Option<&'static str>) -> Vec<u8> {
+fn consumer_heartbeat_request(group: &'static str, regex: Option<&'static str>) -> Vec<u8> {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: group.into(),
         member_id: "AAAAAAAAAAAAAAAAAAAAAQ".into(),
@@ -139,7 +144,7 @@ fn consumer(group: &'static str, regex: Option<&'static str>) -> Vec<u8> {
     encode_fuzz_input(ApiKey::ConsumerGroupHeartbeat, 1, &request)
 }
 
-fn commit(group: &'static str) -> Vec<u8> {
+fn offset_commit_request(group: &'static str) -> Vec<u8> {
     let partition = OffsetCommitRequestPartition { partition_index: 0, committed_offset: 1, ..Default::default() };
     let topic = OffsetCommitRequestTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
     let request = OffsetCommitRequest {
@@ -151,7 +156,7 @@ fn commit(group: &'static str) -> Vec<u8> {
     encode_fuzz_input(ApiKey::OffsetCommit, 8, &request)
 }
 
-fn committed(group: &'static str) -> Vec<u8> {
+fn offset_fetch_request(group: &'static str) -> Vec<u8> {
     let group = OffsetFetchRequestGroup { group_id: group.into(), ..Default::default() };
     encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
@@ -164,25 +169,46 @@ pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         4,
         &InitProducerIdRequest { transaction_timeout_ms: 1, ..Default::default() },
     );
-    let log =
-        [produce(-1), fetch(0, 0), fetch(0, -1), list_offsets(-1), list_offsets(5), list_offsets(-3), delete_records()];
+    let log = [
+        produce_request(-1),
+        fetch_request(0, 0),
+        fetch_request(0, -1),
+        list_offsets(-1),
+        list_offsets(5),
+        list_offsets(-3),
+        delete_records(),
+    ];
     let configs = [
-        alter(2, "t", "cleanup.policy", "compact"),
-        alter(4, "", "log.retention.ms", "5"),
-        alter(32, "g", "consumer.session.timeout.ms", "45000"),
+        alter_configs_request(2, "t", "cleanup.policy", "compact"),
+        alter_configs_request(4, "", "log.retention.ms", "5"),
+        alter_configs_request(32, "g", "consumer.session.timeout.ms", "45000"),
         producer,
     ];
-    let groups = [coordinator("g"), coordinator("h"), join("g"), commit("g"), committed("g"), consumer("h", None)];
-    let expressions = ["t.*", "(a|b)*[[:alpha:]]{2,5}", "\\Q.\\E|(?i)x"];
-    let expressions =
-        expressions.map(|regex| [coordinator("h"), consumer("h", Some(regex)), consumer("h", None)].concat());
-    let mut inputs = vec![
-        [create(), log.concat()].concat(),
-        [create(), configs.concat()].concat(),
-        [create(), groups.concat()].concat(),
-        [create(), produce(1), produce(0), fetch(0, 0), fetch(1, 1)].concat(),
+    let groups = [
+        find_coordinator_request("g"),
+        find_coordinator_request("h"),
+        join_group_request("g"),
+        offset_commit_request("g"),
+        offset_fetch_request("g"),
+        consumer_heartbeat_request("h", None),
     ];
-    inputs.extend(expressions.map(|expression| [create(), expression].concat()));
+    let expressions = ["t.*", "(a|b)*[[:alpha:]]{2,5}", "\\Q.\\E|(?i)x"];
+    let expressions = expressions.map(|regex| {
+        [
+            find_coordinator_request("h"),
+            consumer_heartbeat_request("h", Some(regex)),
+            consumer_heartbeat_request("h", None),
+        ]
+        .concat()
+    });
+    let mut inputs = vec![
+        [create_topics_request(), log.concat()].concat(),
+        [create_topics_request(), configs.concat()].concat(),
+        [create_topics_request(), groups.concat()].concat(),
+        [create_topics_request(), produce_request(1), produce_request(0), fetch_request(0, 0), fetch_request(1, 1)]
+            .concat(),
+    ];
+    inputs.extend(expressions.map(|expression| [create_topics_request(), expression].concat()));
     inputs.extend(frames.iter().map(|frame| with_time_prefix(frame)));
     inputs
 }

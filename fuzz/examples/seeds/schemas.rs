@@ -1,11 +1,11 @@
 //! Seeds for schemas, data and registry requests, taken from recorded Confluent Schema Registry traffic.
 
-use super::{Seeds, read};
+use super::{Seeds, read_repo_file};
 use serde_json::Value;
 
-pub(super) fn add(seeds: &mut Seeds) {
+pub(super) fn add_schema_seeds(seeds: &mut Seeds) {
     let rows = |file: &str| -> Vec<Value> {
-        let text = read(&format!("crates/services/schema-formats/testdata/{file}.jsonl"));
+        let text = read_repo_file(&format!("crates/services/schema-formats/testdata/{file}.jsonl"));
         text.lines().map(|line| serde_json::from_str(line).expect("each line should be JSON")).collect()
     };
     let text = |json: &Value| json.as_str().map_or_else(|| json.to_string(), str::to_owned);

@@ -1,6 +1,6 @@
 //! Seeds for authentication, HTTP and SQL, based on what ordinary clients send.
 
-use super::{Seeds, read};
+use super::{Seeds, read_repo_file};
 
 const POSTGRES_QUERIES: &[&str] = &[
     "SELECT id, upper(city) || '!' AS name, at FROM rides WHERE id > 0 AND city LIKE 'U%' ORDER BY 2 DESC LIMIT 3 OFFSET 1",
@@ -31,7 +31,7 @@ fn postgres_message(kind: &str, body: &[u8]) -> Vec<u8> {
     [kind.as_bytes(), &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
-pub(super) fn add(seeds: &mut Seeds) {
+pub(super) fn add_service_seeds(seeds: &mut Seeds) {
     let (first, last): (&[u8], &[u8]) =
         (b"n,,n=ann,r=client", b"c=biws,r=clientserver,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=");
     let sasl: [(u8, &[&[u8]]); 4] = [
@@ -49,8 +49,9 @@ pub(super) fn add(seeds: &mut Seeds) {
     };
     seeds.insert("jwt", ["ES256", "RS256"].map(token).into());
     seeds.insert("http", HTTP_REQUESTS.iter().map(|request| request.as_bytes().to_vec()).collect());
-    postgres(seeds, (first, last));
-    let scripts = ["queries.sql", "running.sql"].map(|name| read(&format!("crates/sql/sql-planner/testdata/{name}")));
+    add_postgres_seeds(seeds, (first, last));
+    let scripts =
+        ["queries.sql", "running.sql"].map(|name| read_repo_file(&format!("crates/sql/sql-planner/testdata/{name}")));
     let statements = |case: &str| case.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect::<String>();
     let cases = scripts.iter().flat_map(|script| script.split("\n\n")).map(statements);
     seeds.insert("sql", cases.filter(|case| (1..600).contains(&case.len())).map(String::into_bytes).collect());
@@ -58,12 +59,12 @@ pub(super) fn add(seeds: &mut Seeds) {
     seeds.insert(
         "requests",
         (0..8)
-            .map(|_| (0..4 * (1 + fuzz::requests::REQUESTS)).map(|_| rng.next_u64() as u8 & 0xfe).collect())
+            .map(|_| (0..4 * (1 + fuzz::requests::REQUESTS_PER_INPUT)).map(|_| rng.next_u64() as u8 & 0xfe).collect())
             .collect(),
     );
 }
 
-fn postgres(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
+fn add_postgres_seeds(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
     let startup = postgres_message("", b"\0\x03\0\0user\0ann\0database\0thalweg\0\0");
     let initial = postgres_message("p", &[b"SCRAM-SHA-256\0", &(first.len() as u32).to_be_bytes()[..], first].concat());
     let login =

@@ -45,7 +45,7 @@ pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(||
     let (mut lines, mut messages) = (lines.peekable(), BTreeMap::new());
     while let Some(head) = lines.next() {
         let words: Vec<&str> = head.split(' ').collect();
-        let flexible = words.iter().find_map(|word| word.strip_prefix("fx")).map_or(NO_VERSIONS, versions);
+        let flexible = words.iter().find_map(|word| word.strip_prefix("fx")).map_or(NO_VERSIONS, parse_version_range);
         let mut fields = parse_fields(&mut lines, 2);
         let shared: Vec<Field> = fields.extract_if(.., |field| field.name == "struct").collect();
         resolve_shared_structs(&mut fields, &shared);
@@ -57,7 +57,7 @@ pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(||
 #[expect(clippy::reversed_empty_ranges, reason = "the empty range stands for no versions")]
 const NO_VERSIONS: Versions = 1..=0;
 
-fn versions(text: &str) -> Versions {
+fn parse_version_range(text: &str) -> Versions {
     let (low, high) = text.strip_suffix('+').map(|low| (low, "32767")).or(text.split_once('-')).unwrap_or((text, text));
     low.parse().and_then(|low| Ok(low..=high.parse()?)).unwrap_or(NO_VERSIONS)
 }
@@ -72,9 +72,10 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
             name: words[0],
             type_name: words[1].trim_start_matches("[]"),
             is_array: words[1].starts_with("[]"),
-            versions: versions(words[2]),
-            nullable_versions: flag("?").map_or(NO_VERSIONS, versions),
-            tag: tag.map(|(tag, tagged)| (tag.parse().expect("the tag should be a number"), versions(tagged))),
+            versions: parse_version_range(words[2]),
+            nullable_versions: flag("?").map_or(NO_VERSIONS, parse_version_range),
+            tag: tag
+                .map(|(tag, tagged)| (tag.parse().expect("the tag should be a number"), parse_version_range(tagged))),
             is_never_compact: flag("fxnone").is_some(),
             default: flag("="),
             entity: flag(":").unwrap_or_default(),

@@ -149,7 +149,7 @@ impl FieldValueGenerator<'_> {
         is_plausible != self.is_extreme()
     }
 
-    pub(super) fn count(&mut self, field: &Field) -> usize {
+    pub(super) fn choose_array_len(&mut self, field: &Field) -> usize {
         match field.name {
             _ if self.is_extreme() => self.pick(&[0, 0, 2, 3, if field.fields.is_empty() { 300 } else { 5 }]),
             "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks" if self.choices.is_joining => 0,
@@ -175,7 +175,7 @@ impl FieldValueGenerator<'_> {
     /// Occasionally returns one of Thalweg's own tagged fields.
     pub(super) fn maybe_extension_tag(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
-        let tag = protocol::extension::REBALANCE_HISTORY + self.rng.below(3) as u32;
+        let tag = protocol::extension::REBALANCE_HISTORY_TAG + self.rng.below(3) as u32;
         (self.extreme_one_in.is_some() && self.one_in(8))
             .then(|| (tag, (0..length).map(|_| self.pick(&[0, 1, 0x7f, 0xff])).collect()))
     }
@@ -339,7 +339,7 @@ impl FieldValueGenerator<'_> {
             ("ServerAssignor", _) => &["uniform", "range"],
             ("SubscribedTopicRegex" | "TransactionalIdPattern", _) => &[".*", "a|b"],
             ("Mechanism", _) => &["PLAIN"],
-            ("Path", _) => &[super::DIR, super::SECOND_LOG_DIR],
+            ("Path", _) => &[super::LOG_DIR, super::SECOND_LOG_DIR],
             _ if field.entity == "groupId" && self.one_in(8) => &["h"],
             _ => &["g"],
         };
@@ -354,7 +354,8 @@ impl FieldValueGenerator<'_> {
             _ => config::topic_rows(),
         };
         let is_broker = self.choices.resource_type == resource::BROKER;
-        let rows: Vec<_> = rows.iter().filter(|row| !is_broker || row.update != config::Update::ReadOnly).collect();
+        let rows: Vec<_> =
+            rows.iter().filter(|row| !is_broker || row.update != config::DynamicUpdateMode::ReadOnly).collect();
         let row = self.pick(&rows);
         self.choices.config_default = row.default;
         row.name.to_owned()

@@ -74,7 +74,7 @@ impl Format {
         let is_nullable = field.nullable_versions.contains(&self.version);
         let is_null = is_nullable && values.is_null(field);
         if field.is_array {
-            let count = (!is_null).then(|| values.count(field));
+            let count = (!is_null).then(|| values.choose_array_len(field));
             self.write_length(out, field, 4, count);
             (0..count.unwrap_or(0)).for_each(|_| self.write_value(out, field, parent, values));
         } else if is_nullable && !field.fields.is_empty() {
@@ -135,7 +135,7 @@ impl Format {
         }
         for _ in 0..if self.is_flexible { read_varint(take) } else { 0 } {
             let (_tag, length) = (read_varint(take), read_varint(take));
-            take.bytes(length);
+            take.read_bytes(length);
         }
         true
     }
@@ -143,10 +143,10 @@ impl Format {
     fn read_value(self, take: &mut FuzzInput<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
         let value = match (fixed_width_bytes(field.type_name), field.type_name) {
             (Some(width), _) => Value::Number(read_int(take, width)),
-            (_, "uuid") => Value::Bytes(take.bytes(16).to_vec()),
+            (_, "uuid") => Value::Bytes(take.read_bytes(16).to_vec()),
             (_, "string" | "bytes") => {
                 let length = self.read_length(take, if field.type_name == "string" { 2 } else { 4 });
-                Value::Bytes(take.bytes(length).to_vec())
+                Value::Bytes(take.read_bytes(length).to_vec())
             }
             (_, "records") => {
                 // Record batches are sent from files and are not in this buffer, so parsing can only continue if the

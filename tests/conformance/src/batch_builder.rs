@@ -65,31 +65,31 @@ impl HandcraftedBatch {
 }
 
 /// Encodes a length-prefixed record.
-pub fn record(offset_delta: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+pub fn encode_record(offset_delta: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
     let mut body = vec![0];
-    varint(&mut body, 0);
-    varint(&mut body, offset_delta);
-    field(&mut body, key);
-    field(&mut body, value);
-    varint(&mut body, 0);
+    write_varint(&mut body, 0);
+    write_varint(&mut body, offset_delta);
+    write_nullable_bytes(&mut body, key);
+    write_nullable_bytes(&mut body, value);
+    write_varint(&mut body, 0);
     length_prefixed(&body)
 }
 
 /// Prefixes `body` with its length as a varint.
 pub fn length_prefixed(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    varint(&mut out, i64::try_from(body.len()).unwrap_or(i64::MAX));
+    write_varint(&mut out, i64::try_from(body.len()).unwrap_or(i64::MAX));
     out.extend(body);
     out
 }
 
-fn field(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    varint(out, bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX)));
+fn write_nullable_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    write_varint(out, bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX)));
     out.extend(bytes.unwrap_or_default());
 }
 
 /// Appends a signed zigzag varint, as used in records.
-pub fn varint(out: &mut Vec<u8>, value: i64) {
+pub fn write_varint(out: &mut Vec<u8>, value: i64) {
     let mut left = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while left >= 0x80 {
         out.push((left & 0x7f) as u8 | 0x80);
@@ -100,13 +100,13 @@ pub fn varint(out: &mut Vec<u8>, value: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::varint;
+    use super::write_varint;
 
     #[test]
     fn varints_are_zigzag() {
         for (value, bytes) in [(0, &[0][..]), (-1, &[1]), (1, &[2]), (64, &[0x80, 1]), (i64::MIN, &[0xff; 9])] {
             let mut out = Vec::new();
-            varint(&mut out, value);
+            write_varint(&mut out, value);
             assert!(out.starts_with(bytes), "{value}: {out:?}");
         }
     }

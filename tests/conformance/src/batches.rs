@@ -7,17 +7,17 @@
 use crate::batch_builder::length_prefixed;
 
 /// The size of the base offset and length fields.
-const PREFIX: usize = 12;
+const LOG_OVERHEAD_BYTES: usize = 12;
 /// The size of the batch header, including the record count.
-const HEADER: usize = 61;
+const BATCH_HEADER_BYTES: usize = 61;
 const MAGIC_POS: usize = 16;
-const CRC: usize = 17;
+const CRC_POS: usize = 17;
 const ATTRIBUTES_POS: usize = 21;
 const LAST_OFFSET_DELTA_POS: usize = 23;
 const FIRST_TIMESTAMP_POS: usize = 27;
 const MAX_TIMESTAMP: usize = 35;
 const PRODUCER_ID: usize = 43;
-const COUNT: usize = 57;
+const RECORD_COUNT_POS: usize = 57;
 
 /// The bytes of one record batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,12 +36,12 @@ pub fn split_batches(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
 
 /// Returns the length of the batch at the start of `bytes`, or `None` if it is incomplete or its CRC does not match.
 fn valid_batch_len(bytes: &[u8]) -> Option<usize> {
-    if bytes.len() < HEADER || bytes[MAGIC_POS] != 2 {
+    if bytes.len() < BATCH_HEADER_BYTES || bytes[MAGIC_POS] != 2 {
         return None;
     }
-    let len = PREFIX + usize::try_from(read_i32(bytes, 8)).ok()?;
-    let batch = bytes.get(..len).filter(|batch| batch.len() >= HEADER)?;
-    let matches = crc32c(&batch[ATTRIBUTES_POS..]) == read_i32(batch, CRC) as u32;
+    let len = LOG_OVERHEAD_BYTES + usize::try_from(read_i32(bytes, 8)).ok()?;
+    let batch = bytes.get(..len).filter(|batch| batch.len() >= BATCH_HEADER_BYTES)?;
+    let matches = crc32c(&batch[ATTRIBUTES_POS..]) == read_i32(batch, CRC_POS) as u32;
     matches.then_some(len)
 }
 
@@ -56,7 +56,7 @@ impl Batch {
     }
 
     /// Returns the number of offsets that the batch spans.
-    pub fn offsets(&self) -> i64 {
+    pub fn offset_count(&self) -> i64 {
         i64::from(read_i32(&self.0, LAST_OFFSET_DELTA_POS)) + 1
     }
 
@@ -75,7 +75,7 @@ impl Batch {
 
     /// Corrupts the CRC.
     pub fn with_wrong_crc(mut self) -> Batch {
-        self.0[CRC] ^= 1;
+        self.0[CRC_POS] ^= 1;
         self
     }
 }
@@ -88,12 +88,12 @@ impl Batch {
 
     /// Returns the stored CRC.
     pub fn checksum(&self) -> u32 {
-        read_i32(&self.0, CRC) as u32
+        read_i32(&self.0, CRC_POS) as u32
     }
 
     /// Clears the producer ID, epoch and base sequence.
     pub fn without_producer(mut self) -> Batch {
-        self.0[PRODUCER_ID..COUNT].fill(0xFF);
+        self.0[PRODUCER_ID..RECORD_COUNT_POS].fill(0xFF);
         self.with_recomputed_crc()
     }
 
@@ -112,14 +112,14 @@ impl Batch {
         if self.codec() != 0 {
             return self;
         }
-        let mut rest = self.0.split_off(HEADER);
-        while let Some((len, prefix)) = varint(&rest) {
+        let mut rest = self.0.split_off(BATCH_HEADER_BYTES);
+        while let Some((len, prefix)) = decode_varint(&rest) {
             let end = (prefix + usize::try_from(len).unwrap_or(0)).min(rest.len());
             let body = without_headers(&rest[prefix..end]);
             self.0.extend(length_prefixed(&body));
             rest.drain(..end);
         }
-        let len = i32::try_from(self.0.len() - PREFIX).unwrap_or(i32::MAX);
+        let len = i32::try_from(self.0.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
         self.0[8..12].copy_from_slice(&len.to_be_bytes());
         self.with_recomputed_crc()
     }
@@ -127,7 +127,7 @@ impl Batch {
     /// Recomputes the CRC.
     fn with_recomputed_crc(mut self) -> Batch {
         let crc = crc32c(&self.0[ATTRIBUTES_POS..]);
-        self.0[CRC..CRC + 4].copy_from_slice(&crc.to_be_bytes());
+        self.0[CRC_POS..CRC_POS + 4].copy_from_slice(&crc.to_be_bytes());
         self
     }
 }
@@ -137,17 +137,17 @@ fn without_headers(body: &[u8]) -> Vec<u8> {
     // Skip the attributes, timestamp delta and offset delta.
     let mut at = 1;
     for _ in 0..2 {
-        at += varint(&body[at..]).map_or(0, |(_, len)| len);
+        at += decode_varint(&body[at..]).map_or(0, |(_, len)| len);
     }
     for _ in ["key", "value"] {
-        let (len, prefix) = varint(&body[at..]).unwrap_or((0, 0));
+        let (len, prefix) = decode_varint(&body[at..]).unwrap_or((0, 0));
         at += prefix + usize::try_from(len).unwrap_or(0);
     }
     [&body[..at], &[0]].concat()
 }
 
 /// Decodes a zigzag varint. Returns its value and its length in bytes.
-fn varint(bytes: &[u8]) -> Option<(i64, usize)> {
+fn decode_varint(bytes: &[u8]) -> Option<(i64, usize)> {
     let len = bytes.iter().position(|byte| byte & 0x80 == 0)? + 1;
     let raw = bytes[..len].iter().rev().fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7F));
     Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), len))
@@ -219,7 +219,7 @@ mod tests {
         let bytes = [&one.0[..], &two.0, b"rest"].concat();
         let (found, rest) = split_batches(&bytes);
         assert_eq!((found.as_slice(), rest), (&[one.clone(), two][..], &b"rest"[..]));
-        assert_eq!((found[0].base_offset(), found[0].offsets(), found[0].codec()), (5, 1, 0));
+        assert_eq!((found[0].base_offset(), found[0].offset_count(), found[0].codec()), (5, 1, 0));
         assert_eq!(found[0].clone().with_base_offset(9).base_offset(), 9);
         assert_eq!(
             split_batches(&one.clone().with_base_offset(9).0).0.len(),

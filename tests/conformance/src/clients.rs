@@ -26,16 +26,21 @@ pub(crate) enum Client {
 /// Returns all available clients, and records the others as skipped.
 pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
     let mut clients = Vec::new();
-    clients.extend(context.peer("kcat", external_tools::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
+    clients
+        .extend(context.tool_or_skip("kcat", external_tools::kcat_binary())?.map(|path| ("kcat", Client::Kcat(path))));
     clients.extend(
-        context.peer("java-console", external_tools::kafka_jars())?.map(|_| ("java-console", Client::JavaConsole)),
+        context
+            .tool_or_skip("java-console", external_tools::kafka_jars())?
+            .map(|_| ("java-console", Client::JavaConsole)),
     );
     for (name, client) in [("confluent-kafka", "confluent"), ("kafka-python", "pure")] {
-        let found = context.peer(name, external_tools::python())?;
+        let found = context.tool_or_skip(name, external_tools::python_with_clients())?;
         clients.extend(found.map(|interpreter| (name, Client::Python { interpreter, client })));
     }
     clients.extend(
-        context.peer("node", external_tools::node_script("peer.mjs"))?.map(|script| ("node", Client::Node(script))),
+        context
+            .tool_or_skip("node", external_tools::node_script("peer.mjs"))?
+            .map(|script| ("node", Client::Node(script))),
     );
     Ok(clients)
 }
@@ -53,7 +58,8 @@ impl Client {
         let mut command = match self {
             Client::JavaConsole => {
                 let args = ["--bootstrap-server", address, "--topic", topic, "--compression-codec", codec];
-                let output = context.java(|java| java.run_tool_unchecked("ConsoleProducer", Some(file), &args))?;
+                let output =
+                    context.with_shared_jvm(|java| java.run_tool_unchecked("ConsoleProducer", Some(file), &args))?;
                 return ensure(output.code == 0 && !output.stderr.contains("Error when sending"), || output.stderr);
             }
             Client::Kcat(path) => {
@@ -135,5 +141,5 @@ pub(crate) fn consume_with_java_console(
     let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];
     let limits = ["--max-messages", count.as_str(), "--timeout-ms", "30000"];
     let class = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-    context.java(|java| java.run_tool(class, &[&args[..], &limits].concat())).map(String::into_bytes)
+    context.with_shared_jvm(|java| java.run_tool(class, &[&args[..], &limits].concat())).map(String::into_bytes)
 }

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 /// The maximum number of command line bytes shown in a message.
 const MAX_CMDLINE_BYTES: usize = 200;
-const TASKS: &str = "/proc/self/task";
+const PROC_TASK_DIR: &str = "/proc/self/task";
 
 /// A process as listed in `/proc`.
 struct Process {
     pid: u32,
-    parent: u32,
+    parent_pid: u32,
     /// Whether the process has exited but has not been reaped.
     is_zombie: bool,
 }
@@ -40,7 +40,7 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
                 // Ignore the error: the process may already have exited.
                 let _ = kill_process(pid, Signal::KILL);
             }
-            if process.parent == std::process::id() {
+            if process.parent_pid == std::process::id() {
                 // If the process is still running, the next iteration checks it again.
                 let _ = waitpid(Some(pid), WaitOptions::NOHANG);
             }
@@ -70,15 +70,15 @@ fn list_processes() -> Result<Vec<Process>, TestError> {
 /// Parses `PID (NAME) STATE PARENT ..`, where the name may contain spaces and parentheses.
 fn parse_proc_stat(pid: u32, stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-    let (state, parent) = (fields.next()?, fields.next()?.parse().ok()?);
-    Some(Process { pid, parent, is_zombie: state == "Z" })
+    let (state, parent_pid) = (fields.next()?, fields.next()?.parse().ok()?);
+    Some(Process { pid, parent_pid, is_zombie: state == "Z" })
 }
 
 /// Returns the descendants of `root`, excluding `spared` and its descendants.
 fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process> {
     let (mut found, mut parents) = (Vec::new(), BTreeSet::from([root]));
     while !parents.is_empty() {
-        let children = all.iter().filter(|one| parents.contains(&one.parent) && Some(one.pid) != spared);
+        let children = all.iter().filter(|one| parents.contains(&one.parent_pid) && Some(one.pid) != spared);
         let children: Vec<&Process> = children.collect();
         parents = children.iter().map(|child| child.pid).collect();
         found.extend(children);
@@ -94,10 +94,10 @@ fn describe_process(pid: u32) -> String {
 }
 
 /// Returns the names of this process's threads by thread ID. The kernel truncates names to 15 bytes.
-pub fn threads() -> Result<BTreeMap<u32, String>, TestError> {
+pub fn thread_names_by_id() -> Result<BTreeMap<u32, String>, TestError> {
     let mut found = BTreeMap::new();
-    for task in std::fs::read_dir(TASKS).context(TASKS)? {
-        let path = task.context(TASKS)?.path();
+    for task in std::fs::read_dir(PROC_TASK_DIR).context(PROC_TASK_DIR)? {
+        let path = task.context(PROC_TASK_DIR)?.path();
         let id = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
         // A thread that exits during the scan no longer has a name.
         let name = std::fs::read_to_string(path.join("comm")).ok();
@@ -113,14 +113,14 @@ mod tests {
     #[test]
     fn process_name_may_contain_parentheses() {
         let process = parse_proc_stat(7, "7 (a (b) c) Z 3 7 7 0").expect("well-formed");
-        assert_eq!((process.pid, process.parent, process.is_zombie), (7, 3, true));
+        assert_eq!((process.pid, process.parent_pid, process.is_zombie), (7, 3, true));
         assert!(parse_proc_stat(7, "7 (a").is_none());
     }
 
     #[test]
     fn descendants_include_grandchildren_but_not_the_spared_subtree() {
         let all = [(2, 1), (3, 2), (4, 3), (5, 2), (6, 5), (7, 1)];
-        let all = all.map(|(pid, parent)| Process { pid, parent, is_zombie: false });
+        let all = all.map(|(pid, parent_pid)| Process { pid, parent_pid, is_zombie: false });
         let pids = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();
         assert_eq!(pids(None), [3, 5, 4, 6]);
         assert_eq!(pids(Some(5)), [3, 4]);

@@ -29,7 +29,7 @@ fn cache_dir() -> PathBuf {
 }
 
 /// Returns Debian's kcat.
-pub fn kcat() -> Result<PathBuf, TestError> {
+pub fn kcat_binary() -> Result<PathBuf, TestError> {
     debian_binary("kcat", "-V")
 }
 
@@ -39,7 +39,7 @@ pub fn debian_binary(name: &str, version: &str) -> Result<PathBuf, TestError> {
 }
 
 /// Returns `psql`, the Postgres command-line client.
-pub fn psql() -> Result<PathBuf, TestError> {
+pub fn psql_binary() -> Result<PathBuf, TestError> {
     binary_from_package("postgresql-client", "psql", "--version")
 }
 
@@ -69,7 +69,7 @@ fn binary_from_package(name: &str, binary: &str, version: &str) -> Result<PathBu
 
 /// Returns the directory with Debian's `prometheus` and `promtool`. The package is unpacked rather than installed,
 /// because installing it starts a service.
-pub fn prometheus() -> Result<PathBuf, TestError> {
+pub fn prometheus_dir() -> Result<PathBuf, TestError> {
     let dir = cached_dir("prometheus", &[], |dir| {
         require_binary("dpkg-deb", &["--version"])?;
         let script = "(apt-get download prometheus || (apt-get update && apt-get download prometheus)) && \
@@ -108,7 +108,7 @@ pub fn system_python() -> Result<PathBuf, TestError> {
 }
 
 /// Returns the interpreter of a virtual environment with the Python clients.
-pub fn python() -> Result<PathBuf, TestError> {
+pub fn python_with_clients() -> Result<PathBuf, TestError> {
     python_venv("python", "requirements.txt", "the Python clients")
 }
 
@@ -131,22 +131,22 @@ fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf,
 }
 
 /// Returns the directory with pg8000, a pure-Python Postgres client.
-pub fn pg8000() -> Result<PathBuf, TestError> {
+pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join("postgres.txt");
     cached_dir("pg8000", std::slice::from_ref(&manifest), |dir| {
-        let mut command = Command::new(python()?);
+        let mut command = Command::new(python_with_clients()?);
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"]);
         skip_on_error(run(command.arg(&manifest).arg("--target").arg(dir), FETCH_DEADLINE), "pg8000")
     })
 }
 
 /// Returns a Python interpreter with moto, an S3 emulator.
-pub fn moto() -> Result<PathBuf, TestError> {
+pub fn python_with_moto() -> Result<PathBuf, TestError> {
     python_venv("moto", "stores/requirements.txt", "moto")
 }
 
 /// Returns the script that starts Azurite, an Azure Blob Storage emulator.
-pub fn azurite() -> Result<PathBuf, TestError> {
+pub fn azurite_script() -> Result<PathBuf, TestError> {
     require_binary("node", &["--version"])?;
     let manifest = manifests_dir().join("stores/package.json");
     let dir = cached_dir("azurite", std::slice::from_ref(&manifest), |dir| {
@@ -335,7 +335,7 @@ fn skip_on_error<T>(done: Result<T, TestError>, description: &str) -> Result<(),
 }
 
 /// Returns the path of the binary under test, or an error that explains how to build it.
-pub fn thalweg() -> Result<PathBuf, TestError> {
+pub fn thalweg_binary() -> Result<PathBuf, TestError> {
     if let Some(path) = std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
         return Ok(PathBuf::from(path));
     }

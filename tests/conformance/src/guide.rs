@@ -6,7 +6,7 @@ use crate::harness::workspace_root;
 
 /// A fenced block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Block {
+pub struct CodeBlock {
     /// The page name, such as `start.md`, and the number of the line after the fence.
     pub location: String,
     /// The info string: a language and, for `sh`, the environment in which the commands run.
@@ -16,20 +16,20 @@ pub struct Block {
 }
 
 /// Returns the blocks of a page in `docs/book`, in order.
-pub fn code_blocks(page: &str) -> Result<Vec<Block>, TestError> {
+pub fn code_blocks(page: &str) -> Result<Vec<CodeBlock>, TestError> {
     let path = workspace_root().join("docs/book").join(page);
     Ok(parse(page, &std::fs::read_to_string(&path).context(path.display())?))
 }
 
-fn parse(page: &str, text: &str) -> Vec<Block> {
+fn parse(page: &str, text: &str) -> Vec<CodeBlock> {
     let mut blocks = Vec::new();
-    let mut open: Option<Block> = None;
+    let mut open: Option<CodeBlock> = None;
     for (number, line) in (1..).zip(text.lines()) {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => blocks.extend(open.take()),
             (Some(info_string), None) => {
                 let (location, info_string) = (format!("{page}:{}", number + 1), info_string.trim().to_owned());
-                open = Some(Block { location, info_string, text: String::new() });
+                open = Some(CodeBlock { location, info_string, text: String::new() });
             }
             (None, Some(block)) => block.text += &format!("{line}\n"),
             (None, None) => {}
@@ -40,7 +40,7 @@ fn parse(page: &str, text: &str) -> Vec<Block> {
 
 /// How [`check_output`] compares numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Numbers {
+pub enum NumberMatching {
     /// Numbers must be equal.
     Exact,
     /// Any number matches any other, for times, sizes and ports.
@@ -49,7 +49,7 @@ pub enum Numbers {
 
 /// Checks that every line of `shown` occurs in `actual`, in order. The amount of whitespace does not matter, and `...`
 /// matches any text.
-pub fn check_output(shown: &str, actual: &str, numbers: Numbers) -> Result<(), TestError> {
+pub fn check_output(shown: &str, actual: &str, numbers: NumberMatching) -> Result<(), TestError> {
     let mut actual_lines = actual.lines().map(|line| normalize(line, numbers));
     for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "...")) {
         let pattern = normalize(line, numbers);
@@ -59,11 +59,11 @@ pub fn check_output(shown: &str, actual: &str, numbers: Numbers) -> Result<(), T
     Ok(())
 }
 
-/// Collapses whitespace and, for [`Numbers::Any`], replaces each number, such as `1,024.5`, with `0`.
-fn normalize(line: &str, numbers: Numbers) -> String {
+/// Collapses whitespace and, for [`NumberMatching::Any`], replaces each number, such as `1,024.5`, with `0`.
+fn normalize(line: &str, numbers: NumberMatching) -> String {
     let mut out = String::new();
     for character in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
-        if numbers == Numbers::Exact || !character.is_ascii_digit() {
+        if numbers == NumberMatching::Exact || !character.is_ascii_digit() {
             out.push(character);
         } else if out.ends_with("0.") || out.ends_with("0,") {
             out.pop();
@@ -82,17 +82,17 @@ fn matches_pattern(pattern: &str, line: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Numbers, check_output, parse};
+    use super::{NumberMatching, check_output, parse};
 
     #[test]
     fn output_shown_in_guide_must_appear_in_actual_output_in_order() {
         let check = |shown, numbers| check_output(shown, "id  Xq7\nskipped\ntook 1,204.5 ms\n", numbers).is_ok();
-        assert!(check("id ...\n...\ntook 1,204.5 ms", Numbers::Exact));
-        assert!(check("took 3 ms", Numbers::Any));
-        assert!(!check("took 3 ms", Numbers::Exact));
-        assert!(!check("took 3 s", Numbers::Any));
-        assert!(!check("took ...\nid ...", Numbers::Any));
-        assert!(!check("id", Numbers::Any));
+        assert!(check("id ...\n...\ntook 1,204.5 ms", NumberMatching::Exact));
+        assert!(check("took 3 ms", NumberMatching::Any));
+        assert!(!check("took 3 ms", NumberMatching::Exact));
+        assert!(!check("took 3 s", NumberMatching::Any));
+        assert!(!check("took ...\nid ...", NumberMatching::Any));
+        assert!(!check("id", NumberMatching::Any));
     }
 
     #[test]

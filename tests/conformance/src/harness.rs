@@ -1,12 +1,12 @@
 //! Defines two contexts: one for a whole test run (the broker under test, the output directory and the shared JVM) and
 //! one for a single scenario (its directory and nodes).
-//! A scenario must stop everything that it starts. [`Harness::end`] detects leaked processes, threads and clients,
+//! A scenario must stop everything that it starts. [`Harness::end_scenario`] detects leaked processes, threads and clients,
 //! which could otherwise make a later scenario fail.
 
 use crate::descendants;
 use crate::error::{ErrorContext, TestError, fail};
 use crate::java::Java;
-use crate::node::{BrokerKind, Plan};
+use crate::node::{BrokerKind, LaunchConfig};
 use crate::process::{CLIENT_DEADLINE, poll_until};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The maximum number of directories kept from failed runs.
 const MAX_RETAINED_RUNS: u32 = 1_000;
 /// The name of the thread that reads the shared JVM's responses.
-const READER: &str = "java";
+const JVM_READER_THREAD_NAME: &str = "java";
 
 /// Returns the repository root.
 pub fn workspace_root() -> PathBuf {
@@ -67,7 +67,7 @@ impl Harness {
         };
         let run_dir = create_unique_dir(&workspace_root().join("target/conformance"))?;
         descendants::adopt_orphans()?;
-        let threads = descendants::threads()?.into_keys().collect();
+        let threads = descendants::thread_names_by_id()?.into_keys().collect();
         Ok(Harness { target, run_dir, java: RefCell::new(None), threads })
     }
 
@@ -79,7 +79,7 @@ impl Harness {
             harness: self,
             name,
             dir,
-            skipped: RefCell::default(),
+            skipped_parts: RefCell::default(),
             nodes: Cell::new(0),
             ports: RefCell::default(),
         })
@@ -87,7 +87,7 @@ impl Harness {
 
     /// Cleans up after a scenario that ended with the result `went`. Stops any process, thread or client that the
     /// scenario left running. If the scenario passed but left something running, returns a failure.
-    pub fn end(&self, went: Result<(), TestError>) -> Result<(), TestError> {
+    pub fn end_scenario(&self, went: Result<(), TestError>) -> Result<(), TestError> {
         // A failed scenario stops midway, so leaks are expected and need no grace period.
         let is_failure = matches!(went, Err(TestError::Failed(_)));
         let left = self.terminate_leaked(if is_failure { Duration::ZERO } else { EXIT_GRACE_PERIOD });
@@ -115,8 +115,8 @@ impl Harness {
         // Harness threads need not be stopped explicitly: each exits when the process or connection that it serves
         // ends.
         let threads = || {
-            let mut threads = descendants::threads()?;
-            threads.retain(|id, name| !self.threads.contains(id) && name != READER);
+            let mut threads = descendants::thread_names_by_id()?;
+            threads.retain(|id, name| !self.threads.contains(id) && name != JVM_READER_THREAD_NAME);
             Ok::<_, TestError>(threads)
         };
         let ended = poll_until(CLIENT_DEADLINE, String::new, || Ok(threads()?.is_empty().then_some(())));
@@ -148,25 +148,25 @@ pub struct ScenarioContext<'a> {
     /// The scenario's directory, which is kept if it fails.
     pub dir: PathBuf,
     /// The skipped parts, each with a reason.
-    pub skipped: RefCell<Vec<(String, String)>>,
+    pub skipped_parts: RefCell<Vec<(String, String)>>,
     nodes: Cell<u32>,
     ports: RefCell<Vec<ReservedPort>>,
 }
 
 impl ScenarioContext<'_> {
     /// Returns a launch configuration for the broker under test, with a new empty data directory.
-    pub fn plan(&self) -> Result<Plan, TestError> {
-        self.plan_for(self.harness.target)
+    pub fn launch_config(&self) -> Result<LaunchConfig, TestError> {
+        self.launch_config_for(self.harness.target)
     }
 
     /// Returns a launch configuration for the given broker implementation.
-    pub fn plan_for(&self, kind: BrokerKind) -> Result<Plan, TestError> {
+    pub fn launch_config_for(&self, kind: BrokerKind) -> Result<LaunchConfig, TestError> {
         self.nodes.set(self.nodes.get() + 1);
-        Ok(Plan::new(kind, &self.dir, self.nodes.get(), [self.port(), self.port()]))
+        Ok(LaunchConfig::new(kind, &self.dir, self.nodes.get(), [self.reserve_port(), self.reserve_port()]))
     }
 
     /// Reserves a port on 127.0.0.1 until the scenario ends.
-    pub fn port(&self) -> u16 {
+    pub fn reserve_port(&self) -> u16 {
         let port = ReservedPort::new();
         let number = port.address().port();
         self.ports.borrow_mut().push(port);
@@ -179,7 +179,7 @@ impl ScenarioContext<'_> {
     }
 
     /// Runs `work` with the shared JVM, which is started on first use and restarted after a tool has hung in it.
-    pub fn java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
+    pub fn with_shared_jvm<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
         let mut slot = self.harness.java.borrow_mut();
         let alive = slot.as_mut().is_some_and(Java::is_alive);
         if !alive {
@@ -204,11 +204,11 @@ impl ScenarioContext<'_> {
 
     /// Unwraps the result of looking up a third-party client or tool. If the tool is unavailable, records `part` of the
     /// scenario as skipped and returns `None`.
-    pub fn peer<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
+    pub fn tool_or_skip<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
         match peer {
             Ok(peer) => Ok(Some(peer)),
             Err(TestError::Skipped(reason)) => {
-                self.skipped.borrow_mut().push((part.to_owned(), reason));
+                self.skipped_parts.borrow_mut().push((part.to_owned(), reason));
                 Ok(None)
             }
             Err(failed) => Err(failed),

@@ -67,7 +67,7 @@ const COMMON_JVM_FLAGS: [&str; 6] = [
 ];
 
 /// Builds a `java` command that logs to stderr, with `classes` ahead of Kafka's jars on the class path.
-pub fn java(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
+pub fn java_command(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
     let mut path = classes.map(|dir| format!("{}:", dir.display())).unwrap_or_default();
     path.push_str(&jars.join("*").display().to_string());
     let mut command = Command::new("java");
@@ -84,7 +84,7 @@ impl Java {
         let classes = external_tools::java_peer(&jars)?;
         let stderr = File::options().create(true).append(true).open(log).context(log.display())?;
         // The main class comes last, after the JVM flags.
-        let mut command = java(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat());
+        let mut command = java_command(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat());
         command.arg("Peer").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().context("starting java")?;
         let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
@@ -109,7 +109,7 @@ impl Java {
     /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
     /// response arrives within `deadline`.
     pub fn run_command(&mut self, words: &[&str], deadline: Duration) -> Result<ToolOutput, TestError> {
-        let line = words.iter().map(|word| encode(word)).collect::<Vec<_>>().join("\t");
+        let line = words.iter().map(|word| url_encode(word)).collect::<Vec<_>>().join("\t");
         let describe = || format!("java `{}`", words.join(" "));
         self.last_command_id += 1;
         let sent =
@@ -126,7 +126,7 @@ impl Java {
             Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has exited".to_owned(),
         };
         // The JVM cannot be reused: a late response would be mistaken for that of the next command.
-        self.end();
+        self.kill();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
         fail(format!("{}: {reason}; log: {}", describe(), tail(&logged)))
     }
@@ -134,7 +134,7 @@ impl Java {
     /// Waits up to `grace` for the threads started by earlier commands to exit, and returns a description of each
     /// command that still has running threads.
     pub fn leaked_commands(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
-        let left = self.peer(&["left", &grace.as_millis().to_string()])?;
+        let left = self.run_peer_command(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
     }
 
@@ -159,7 +159,7 @@ impl Java {
     }
 
     /// Kills the JVM and waits for it to exit.
-    fn end(&mut self) {
+    fn kill(&mut self) {
         // Ignore the error: if the JVM keeps running, the leak check at the end of the scenario reports it.
         drop(kill(&mut self.child));
     }
@@ -170,7 +170,7 @@ impl Java {
     }
 
     /// Runs a `Peer.java` command that must succeed, and returns its stdout.
-    pub fn peer(&mut self, words: &[&str]) -> Result<String, TestError> {
+    pub fn run_peer_command(&mut self, words: &[&str]) -> Result<String, TestError> {
         let response = self.run_command(words, CLIENT_DEADLINE)?;
         ensure(response.code == 0, || format!("java `{}`: {}", words.join(" "), tail(&response.stderr)))?;
         Ok(response.stdout)
@@ -208,7 +208,7 @@ impl Java {
 
 impl Drop for Java {
     fn drop(&mut self) {
-        self.end();
+        self.kill();
     }
 }
 
@@ -239,7 +239,7 @@ fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>>
 }
 
 /// URL-encodes a word, so that it can contain tabs and line breaks.
-fn encode(word: &str) -> String {
+fn url_encode(word: &str) -> String {
     let mut out = String::new();
     for byte in word.bytes() {
         if byte.is_ascii_alphanumeric() || b"._-/:=,*".contains(&byte) {
@@ -258,11 +258,11 @@ pub fn jars_dir() -> Result<PathBuf, TestError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{encode, read_response};
+    use super::{read_response, url_encode};
 
     #[test]
     fn encode_escapes_tabs_and_line_breaks() {
-        assert_eq!(encode("a\tb\n%é"), "a%09b%0A%25%C3%A9");
+        assert_eq!(url_encode("a\tb\n%é"), "a%09b%0A%25%C3%A9");
     }
 
     #[test]

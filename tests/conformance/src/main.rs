@@ -17,7 +17,7 @@ mod scenarios;
 mod table;
 
 use conformance::error::TestError;
-use conformance::runner::{self, Share};
+use conformance::runner::{self, ScenarioClaimDir};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         [flag, page, only @ ..] if flag == "--diff" => {
             diff::Section::selected_sections(only).and_then(|parts| diff::run(std::path::Path::new(page), &parts))
         }
-        [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&Share::from_dir(dir))),
+        [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&ScenarioClaimDir::from_dir(dir))),
         words => run(words, None),
     };
     match done {
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(words: &[String], share: Option<&Share>) -> Result<bool, TestError> {
+fn run(words: &[String], share: Option<&ScenarioClaimDir>) -> Result<bool, TestError> {
     runner::run(&runner::select_scenarios(scenarios::ALL_SCENARIOS, words), share, |scenario, context| {
         scenario(context)
     })

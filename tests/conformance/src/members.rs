@@ -42,7 +42,7 @@ pub(crate) struct ClientVariant {
     options: &'static [&'static str],
 }
 
-const JAVA: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000", "fetch.max.wait.ms=50"];
+const JAVA_OPTIONS: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000", "fetch.max.wait.ms=50"];
 const JAVA_COOPERATIVE_OPTIONS: &[&str] = &[
     "heartbeat.interval.ms=200",
     "session.timeout.ms=6000",
@@ -53,14 +53,14 @@ const JAVA_CONSUMER: &[&str] = &["group.protocol=consumer", "fetch.max.wait.ms=5
 const CONFLUENT_OPTIONS: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000"];
 const CONFLUENT_KIP848_OPTIONS: &[&str] = &["group.protocol=consumer"];
 const KAFKA_PYTHON_OPTIONS: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
-const NODE: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
+const NODE_JS_OPTIONS: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
 
 /// Returns the Java client for a rebalance protocol: eager, cooperative or KIP-848.
-pub(crate) fn java(name: &'static str) -> ClientVariant {
+pub(crate) fn java_variant(name: &'static str) -> ClientVariant {
     let options = match name {
         "java-cooperative" => JAVA_COOPERATIVE_OPTIONS,
         "java-consumer" => JAVA_CONSUMER,
-        _ => JAVA,
+        _ => JAVA_OPTIONS,
     };
     ClientVariant { name, launcher: MemberLauncher::Java, options, commits_only_owned: true }
 }
@@ -71,11 +71,11 @@ pub(crate) fn client_variants(
     serves_consumer_protocol: bool,
 ) -> Result<Vec<ClientVariant>, TestError> {
     let mut all = Vec::new();
-    if context.peer("java", external_tools::kafka_jars())?.is_some() {
-        all.extend([java("java-range"), java("java-cooperative")]);
-        all.extend(serves_consumer_protocol.then(|| java("java-consumer")));
+    if context.tool_or_skip("java", external_tools::kafka_jars())?.is_some() {
+        all.extend([java_variant("java-range"), java_variant("java-cooperative")]);
+        all.extend(serves_consumer_protocol.then(|| java_variant("java-consumer")));
     }
-    if let Some(interpreter) = context.peer("python", external_tools::python())? {
+    if let Some(interpreter) = context.tool_or_skip("python", external_tools::python_with_clients())? {
         let python = |name, client, options| {
             let launcher = MemberLauncher::Python { interpreter: interpreter.clone(), client };
             ClientVariant { name, launcher, options, commits_only_owned: true }
@@ -86,11 +86,11 @@ pub(crate) fn client_variants(
         );
         all.push(python("kafka-python", "pure", KAFKA_PYTHON_OPTIONS));
     }
-    if let Some(script) = context.peer("node", external_tools::node_script("member.mjs"))? {
+    if let Some(script) = context.tool_or_skip("node", external_tools::node_script("member.mjs"))? {
         all.push(ClientVariant {
             name: "node",
             launcher: MemberLauncher::Node(script),
-            options: NODE,
+            options: NODE_JS_OPTIONS,
             commits_only_owned: false,
         });
     }
@@ -124,7 +124,7 @@ impl Member {
         let mut command = match &flavour.launcher {
             MemberLauncher::Java => {
                 let words = [&["member-start", name.as_str(), address, group, topic], &options[..]].concat();
-                context.java(|java| java.peer(&words))?;
+                context.with_shared_jvm(|java| java.run_peer_command(&words))?;
                 return Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Java)), lines: RefCell::default() });
             }
             MemberLauncher::Python { interpreter, client } => {
@@ -181,7 +181,8 @@ impl Member {
         let more: Vec<String> = match &*self.body.borrow() {
             Some(MemberRuntime::Java) => {
                 let (from, seconds) = (known.to_string(), seconds.to_string());
-                let output = context.java(|java| java.peer(&["member-lines", &self.name, &from, &seconds]))?;
+                let output = context
+                    .with_shared_jvm(|java| java.run_peer_command(&["member-lines", &self.name, &from, &seconds]))?;
                 output.lines().map(str::to_owned).collect()
             }
             Some(MemberRuntime::Process(running)) => {
@@ -203,7 +204,9 @@ impl Member {
     /// Leaves the group gracefully.
     pub(crate) fn leave(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         match self.body.borrow().as_ref() {
-            Some(MemberRuntime::Java) => drop(context.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
+            Some(MemberRuntime::Java) => {
+                drop(context.with_shared_jvm(|java| java.run_peer_command(&["member-stop", &self.name, "leave"]))?)
+            }
             Some(MemberRuntime::Process(running)) => running.send_sigterm()?,
             None => return fail(format!("{} has already stopped", self.name)),
         }
@@ -214,7 +217,7 @@ impl Member {
     /// Stops the member without leaving the group.
     pub(crate) fn stop_without_leaving(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         if matches!(self.body.borrow().as_ref(), Some(MemberRuntime::Java)) {
-            context.java(|java| java.peer(&["member-stop", &self.name, "vanish"]))?;
+            context.with_shared_jvm(|java| java.run_peer_command(&["member-stop", &self.name, "vanish"]))?;
         }
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.send_sigkill()?;
@@ -409,7 +412,7 @@ fn check_partition(
 mod tests {
     use super::{PartitionEndOffsets, check_group};
 
-    fn group(members: &[(&str, &str)]) -> Vec<(String, Vec<String>)> {
+    fn member_logs(members: &[(&str, &str)]) -> Vec<(String, Vec<String>)> {
         members
             .iter()
             .map(|(name, lines)| ((*name).to_owned(), lines.split("; ").map(str::to_owned).collect()))
@@ -417,7 +420,7 @@ mod tests {
     }
 
     fn reread_count(members: &[(&str, &str)]) -> Result<u64, String> {
-        let result = check_group("g", &group(members), &PartitionEndOffsets::from([(0, 10)]), true);
+        let result = check_group("g", &member_logs(members), &PartitionEndOffsets::from([(0, 10)]), true);
         result.map(|result| result.reread_count).map_err(|error| format!("{error:?}"))
     }
 

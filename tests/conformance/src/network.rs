@@ -89,18 +89,17 @@ impl Network {
 
     /// Partitions a machine from the network.
     pub fn isolate(&self, at: usize, direction: PartitionDirection) -> Result<(), TestError> {
-        direction
-            .iptables_rules()
-            .iter()
-            .try_for_each(|[chain, not, interface]| self.filter(at, &["-A", chain, not, interface, "lo", "-j", "DROP"]))
+        direction.iptables_rules().iter().try_for_each(|[chain, not, interface]| {
+            self.run_iptables(at, &["-A", chain, not, interface, "lo", "-j", "DROP"])
+        })
     }
 
     /// Heals a machine's network partition.
     pub fn heal(&self, at: usize) -> Result<(), TestError> {
-        self.filter(at, &["-F"])
+        self.run_iptables(at, &["-F"])
     }
 
-    fn filter(&self, at: usize, words: &[&str]) -> Result<(), TestError> {
+    fn run_iptables(&self, at: usize, words: &[&str]) -> Result<(), TestError> {
         let [binary, first @ ..] = self.command_prefix(at);
         let mut command = Command::new(binary);
         run(command.args(first).arg("iptables").args(words), CLIENT_DEADLINE).map(drop)

@@ -3,7 +3,7 @@
 use crate::error::{ErrorContext, TestError, ensure};
 use crate::external_tools;
 use crate::harness::ScenarioContext;
-use crate::java::{FAST_STARTUP_FLAGS, KAFKA_FLAGS, jars_dir, java};
+use crate::java::{FAST_STARTUP_FLAGS, KAFKA_FLAGS, jars_dir, java_command};
 use crate::process::{CLIENT_DEADLINE, ChildProcess, now, run};
 use crate::wire;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Disables time-based retention. Test records have fixed timestamps from years ago, so with the default of one week
 /// they would be deleted 30 seconds after startup, before a slow machine has read them.
-const RETENTION: (&str, &str) = ("log.retention.ms", "-1");
+const DISABLE_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
 /// Disables consumer lag history. The broker creates the history topic when the wall clock reaches a multiple of ten
 /// minutes, so a test would see an extra topic in some runs but not in others.
 const DISABLE_LAG_HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
@@ -27,7 +27,7 @@ pub enum BrokerKind {
 }
 
 /// The launch configuration of a broker. Restarts reuse the same directory and ports.
-pub struct Plan {
+pub struct LaunchConfig {
     /// The broker implementation to start.
     pub kind: BrokerKind,
     /// The log directory that holds the metadata log.
@@ -39,7 +39,7 @@ pub struct Plan {
     /// A Thalweg binary to use instead of the default one.
     pub binary: Option<PathBuf>,
     /// A command prefix: a wrapper that traces the broker or starts it on another machine.
-    wrapper: Vec<String>,
+    wrapper_command: Vec<String>,
     /// The client listener port.
     pub port: u16,
     /// The controller listener port.
@@ -47,7 +47,7 @@ pub struct Plan {
     /// The advertised client port, if it differs from `port`.
     advertised_port: Option<u16>,
     /// The path of `server.properties`. Kafka always reads this file; Thalweg only reads it after
-    /// [`Plan::with_config_file`].
+    /// [`LaunchConfig::with_config_file`].
     pub config: PathBuf,
     uses_config_file: bool,
     uses_benchmark_flags: bool,
@@ -71,17 +71,21 @@ pub struct Node {
     pub time_to_first_response: Duration,
 }
 
-impl Plan {
+impl LaunchConfig {
     /// Creates a plan with a new data directory under `dir`, and the given client and controller ports.
-    pub fn new(kind: BrokerKind, dir: &Path, number: u32, [port, controller_port]: [u16; 2]) -> Plan {
-        let settings = if kind == BrokerKind::Thalweg { &[RETENTION, DISABLE_LAG_HISTORY][..] } else { &[RETENTION] };
-        Plan {
+    pub fn new(kind: BrokerKind, dir: &Path, number: u32, [port, controller_port]: [u16; 2]) -> LaunchConfig {
+        let settings = if kind == BrokerKind::Thalweg {
+            &[DISABLE_RETENTION, DISABLE_LAG_HISTORY][..]
+        } else {
+            &[DISABLE_RETENTION]
+        };
+        LaunchConfig {
             kind,
             data: dir.join(format!("data{number}")),
             second_log_dir: None,
             host: "127.0.0.1".to_owned(),
             binary: None,
-            wrapper: Vec::new(),
+            wrapper_command: Vec::new(),
             port,
             controller_port,
             advertised_port: None,
@@ -97,18 +101,18 @@ impl Plan {
 
     /// Configures `plans` as the nodes of one cluster with a static quorum, with node IDs starting at 1.
     #[must_use]
-    pub fn static_cluster(plans: Vec<Plan>) -> Vec<Plan> {
-        let voter = |(id, plan): (usize, &Plan)| format!("{id}@{}:{}", plan.host, plan.controller_port);
+    pub fn static_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
+        let voter = |(id, plan): (usize, &LaunchConfig)| format!("{id}@{}:{}", plan.host, plan.controller_port);
         let voters = (1..).zip(&plans).map(voter).collect::<Vec<_>>().join(",");
-        Self::members(plans, &format!("controller.quorum.voters={voters}"))
+        Self::cluster_members(plans, &format!("controller.quorum.voters={voters}"))
     }
 
-    /// Formats and starts the nodes of [`Plan::static_cluster`], and waits until all are ready.
+    /// Formats and starts the nodes of [`LaunchConfig::static_cluster`], and waits until all are ready.
     pub fn start_cluster(
-        plans: Vec<Plan>,
+        plans: Vec<LaunchConfig>,
         context: &ScenarioContext<'_>,
-    ) -> Result<(Vec<Plan>, Vec<ChildProcess>), TestError> {
-        let plans = Plan::static_cluster(plans);
+    ) -> Result<(Vec<LaunchConfig>, Vec<ChildProcess>), TestError> {
+        let plans = LaunchConfig::static_cluster(plans);
         plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
         let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<_>, _>>()?;
         plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
@@ -118,14 +122,14 @@ impl Plan {
     /// Configures `plans` as the nodes of one cluster with a dynamic quorum. Whether a node starts as a voter is
     /// decided when it is formatted.
     #[must_use]
-    pub fn dynamic_cluster(plans: Vec<Plan>) -> Vec<Plan> {
-        let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);
+    pub fn dynamic_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
+        let server = |plan: &LaunchConfig| format!("{}:{}", plan.host, plan.controller_port);
         let servers = plans.iter().map(server).collect::<Vec<_>>().join(",");
-        Self::members(plans, &format!("controller.quorum.bootstrap.servers={servers}"))
+        Self::cluster_members(plans, &format!("controller.quorum.bootstrap.servers={servers}"))
     }
 
-    fn members(plans: Vec<Plan>, quorum: &str) -> Vec<Plan> {
-        let member = |(id, plan): (usize, Plan)| Plan {
+    fn cluster_members(plans: Vec<LaunchConfig>, quorum: &str) -> Vec<LaunchConfig> {
+        let member = |(id, plan): (usize, LaunchConfig)| LaunchConfig {
             member: Some((id, quorum.to_owned())),
             ..plan.with_benchmark_flags().with_config_file()
         };
@@ -134,7 +138,7 @@ impl Plan {
 
     /// Runs the broker on another machine, using `through` as the command prefix.
     #[must_use]
-    pub fn on_machine(mut self, host: &str, through: &[String]) -> Plan {
+    pub fn on_machine(mut self, host: &str, through: &[String]) -> LaunchConfig {
         host.clone_into(&mut self.host);
         self.with_wrapper(through).with_config("thalweg.insecure.listeners", "true")
     }
@@ -142,8 +146,8 @@ impl Plan {
     /// Starts the broker through a wrapper command. The wrapper must `exec` the broker, so that the spawned process is
     /// the broker itself.
     #[must_use]
-    pub fn with_wrapper(mut self, wrapper: &[String]) -> Plan {
-        self.wrapper = wrapper.to_vec();
+    pub fn with_wrapper(mut self, wrapper: &[String]) -> LaunchConfig {
+        self.wrapper_command = wrapper.to_vec();
         self
     }
 
@@ -153,45 +157,45 @@ impl Plan {
     }
 
     /// Adds a broker config.
-    pub fn with_config(mut self, key: &str, value: &str) -> Plan {
+    pub fn with_config(mut self, key: &str, value: &str) -> LaunchConfig {
         self.settings.push((key.to_owned(), value.to_owned()));
         self
     }
 
     /// Adds command-line arguments.
-    pub fn with_args(mut self, words: &[&str]) -> Plan {
+    pub fn with_args(mut self, words: &[&str]) -> LaunchConfig {
         self.extra_args.extend(words.iter().map(|word| (*word).to_owned()));
         self
     }
 
     /// Uses Kafka's default retention of one week, for tests of the defaults. Records with fixed timestamps are then
     /// deleted.
-    pub fn with_default_retention(mut self) -> Plan {
-        self.settings.retain(|(key, _)| key != RETENTION.0);
+    pub fn with_default_retention(mut self) -> LaunchConfig {
+        self.settings.retain(|(key, _)| key != DISABLE_RETENTION.0);
         self
     }
 
     /// Uses two log directories, which requires a configuration file.
-    pub fn with_two_log_dirs(mut self) -> Plan {
+    pub fn with_two_log_dirs(mut self) -> LaunchConfig {
         self.second_log_dir = Some(self.data.with_extension("second"));
         self.with_config_file()
     }
 
     /// Starts the broker from a `server.properties` file, like Kafka.
-    pub fn with_config_file(mut self) -> Plan {
+    pub fn with_config_file(mut self) -> LaunchConfig {
         self.uses_config_file = true;
         self
     }
 
     /// Advertises a different port to clients. A proxy must listen on it.
-    pub fn behind_proxy(mut self, port: u16) -> Plan {
+    pub fn behind_proxy(mut self, port: u16) -> LaunchConfig {
         self.advertised_port = Some(port);
         self.with_config_file()
     }
 
     /// Configures the broker for benchmarks: restores the default retention and lag history, and gives Kafka the JVM
     /// flags of its own start scripts instead of the flags for fast startup.
-    pub fn with_benchmark_flags(mut self) -> Plan {
+    pub fn with_benchmark_flags(mut self) -> LaunchConfig {
         self.uses_benchmark_flags = true;
         self.settings.retain(|(key, _)| key != DISABLE_LAG_HISTORY.0);
         self.with_default_retention()
@@ -199,20 +203,20 @@ impl Plan {
 
     /// Starts Kafka with the JVM flags for fast startup instead of those for measurements.
     #[must_use]
-    pub fn with_fast_startup(mut self) -> Plan {
+    pub fn with_fast_startup(mut self) -> LaunchConfig {
         self.uses_benchmark_flags = false;
         self
     }
 
     /// Returns a plan with the same directories, ports and config for another broker implementation.
-    pub fn migrated_to(&self, kind: BrokerKind) -> Plan {
-        Plan {
+    pub fn migrated_to(&self, kind: BrokerKind) -> LaunchConfig {
+        LaunchConfig {
             binary: self.binary.clone(),
             kind,
             data: self.data.clone(),
             second_log_dir: self.second_log_dir.clone(),
             host: self.host.clone(),
-            wrapper: self.wrapper.clone(),
+            wrapper_command: self.wrapper_command.clone(),
             port: self.port,
             controller_port: self.controller_port,
             advertised_port: self.advertised_port,
@@ -270,7 +274,9 @@ impl Plan {
         let quorum: &[&str] = if self.member.is_some() { &[] } else { &["--standalone"] };
         let args = [&["format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", config.as_str()], quorum, further].concat();
         match self.kind {
-            BrokerKind::Kafka => context.java(|java| java.run_tool("kafka.tools.StorageTool", &args)).map(|_| ()),
+            BrokerKind::Kafka => {
+                context.with_shared_jvm(|java| java.run_tool("kafka.tools.StorageTool", &args)).map(|_| ())
+            }
             BrokerKind::Thalweg => {
                 let mut command = Command::new(self.binary()?);
                 run(command.arg("storage").args(&args), CLIENT_DEADLINE).map(|_| ())
@@ -288,18 +294,18 @@ impl Plan {
                 }
                 let quick = [FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat();
                 let mut command =
-                    java(&jars_dir()?, None, if self.uses_benchmark_flags { KAFKA_FLAGS } else { &quick });
+                    java_command(&jars_dir()?, None, if self.uses_benchmark_flags { KAFKA_FLAGS } else { &quick });
                 command.arg("kafka.Kafka").arg(&self.config);
                 command
             }
-            BrokerKind::Thalweg => self.thalweg()?,
+            BrokerKind::Thalweg => self.thalweg_command()?,
         };
         ChildProcess::start(&mut self.wrap_command(command), &self.log)
     }
 
     /// Wraps a command in the plan's command prefix.
     fn wrap_command(&self, command: Command) -> Command {
-        let Some((first, rest)) = self.wrapper.split_first() else { return command };
+        let Some((first, rest)) = self.wrapper_command.split_first() else { return command };
         let mut outer = Command::new(first);
         outer.args(rest).arg(command.get_program()).args(command.get_args());
         outer
@@ -332,10 +338,10 @@ impl Plan {
     }
 
     fn binary(&self) -> Result<PathBuf, TestError> {
-        self.binary.clone().map_or_else(external_tools::thalweg, Ok)
+        self.binary.clone().map_or_else(external_tools::thalweg_binary, Ok)
     }
 
-    fn thalweg(&self) -> Result<Command, TestError> {
+    fn thalweg_command(&self) -> Result<Command, TestError> {
         let mut command = Command::new(self.binary()?);
         command.arg("server");
         if self.uses_config_file {

@@ -113,7 +113,7 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
             stderr: String::from_utf8_lossy(&stderr).into_owned(),
         }),
         Err(RecvTimeoutError::Timeout) => {
-            signal(pid, Signal::KILL)?;
+            send_signal(pid, Signal::KILL)?;
             let output = receive.recv_timeout(OUTPUT_DRAIN_TIMEOUT);
             let output = output.map(|(_, stdout, stderr)| [stderr, stdout].concat()).unwrap_or_default();
             fail(format!(
@@ -149,7 +149,7 @@ pub fn tail(text: &str) -> String {
 }
 
 /// Sends a signal to a process that this one has started.
-pub fn signal(pid: u32, signal: Signal) -> Result<(), TestError> {
+pub fn send_signal(pid: u32, signal: Signal) -> Result<(), TestError> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| TestError::Failed("invalid process ID".to_owned()))?;
     kill_process(pid, signal).map_err(|error| TestError::Failed(format!("signalling {pid:?}: {error}")))
@@ -263,27 +263,27 @@ impl ChildProcess {
 
     /// Sends SIGTERM without waiting.
     pub fn send_sigterm(&self) -> Result<(), TestError> {
-        signal(self.child.id(), Signal::TERM)
+        send_signal(self.child.id(), Signal::TERM)
     }
 
     /// Sends a signal without waiting.
-    pub fn send(&self, which: Signal) -> Result<(), TestError> {
-        signal(self.child.id(), which)
+    pub fn send_signal(&self, which: Signal) -> Result<(), TestError> {
+        send_signal(self.child.id(), which)
     }
 
     /// Sends SIGKILL without waiting. The remaining output can still be read.
     pub fn send_sigkill(&self) -> Result<(), TestError> {
-        signal(self.child.id(), Signal::KILL)
+        send_signal(self.child.id(), Signal::KILL)
     }
 
     /// Suspends the process with SIGSTOP until it is resumed or killed.
     pub fn pause(&self) -> Result<(), TestError> {
-        signal(self.child.id(), Signal::STOP)
+        send_signal(self.child.id(), Signal::STOP)
     }
 
     /// Resumes the process with SIGCONT after [`ChildProcess::pause`].
     pub fn resume(&self) -> Result<(), TestError> {
-        signal(self.child.id(), Signal::CONT)
+        send_signal(self.child.id(), Signal::CONT)
     }
 
     /// Waits until the process has exited and all its output has been collected.
@@ -318,7 +318,7 @@ impl ChildProcess {
 
     /// Like [`ChildProcess::terminate`], with another signal.
     pub fn terminate_with(mut self, which: Signal, deadline: Duration) -> Result<ExitStatus, TestError> {
-        signal(self.child.id(), which)?;
+        send_signal(self.child.id(), which)?;
         self.await_exit(deadline)?;
         reap(&mut self.child)
     }
@@ -385,7 +385,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    fn shell(script: &str) -> Command {
+    fn shell_command(script: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         command
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn failing_command_reports_its_output() {
         let Err(TestError::Failed(reason)) =
-            run(&mut shell("echo said; echo why >&2; exit 3"), Duration::from_secs(20))
+            run(&mut shell_command("echo said; echo why >&2; exit 3"), Duration::from_secs(20))
         else {
             panic!("exit status 3 should be a failure")
         };
@@ -404,14 +404,15 @@ mod tests {
     #[test]
     fn large_output_on_both_pipes_does_not_block() {
         let script = "head -c 300000 /dev/zero >&2; head -c 300000 /dev/zero";
-        let output = run_unchecked(&mut shell(script), Duration::from_secs(20)).expect("the command should finish");
+        let output =
+            run_unchecked(&mut shell_command(script), Duration::from_secs(20)).expect("the command should finish");
         assert_eq!((output.stdout.len(), output.stderr.len()), (300_000, 300_000));
     }
 
     #[test]
     fn missed_deadline_kills_process_and_fails() {
         let Err(TestError::Failed(reason)) =
-            run(&mut shell("exec cat /dev/zero >/dev/null"), Duration::from_millis(50))
+            run(&mut shell_command("exec cat /dev/zero >/dev/null"), Duration::from_millis(50))
         else {
             panic!("the command should time out")
         };
@@ -421,7 +422,7 @@ mod tests {
     #[test]
     fn output_beyond_line_limit_is_replaced_by_marker_line() {
         let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
-        let running = ChildProcess::start(&mut shell(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log)
+        let running = ChildProcess::start(&mut shell_command(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log)
             .expect("the process should start");
         running.await_exit(Duration::from_secs(120)).expect("the command should finish");
         assert_eq!(
@@ -434,7 +435,7 @@ mod tests {
     #[test]
     fn await_line_fails_if_process_exits_without_printing_the_line() {
         let log = std::env::temp_dir().join(format!("conformance-{}.log", std::process::id()));
-        let running = ChildProcess::start(&mut shell("echo one; echo ready x:1; exec cat"), &log)
+        let running = ChildProcess::start(&mut shell_command("echo one; echo ready x:1; exec cat"), &log)
             .expect("the process should start");
         let found = running.await_line(Duration::from_secs(20), |line| line.strip_prefix("ready ").map(str::to_owned));
         assert_eq!(found.expect("the process should print its ready line"), "x:1");

@@ -18,8 +18,8 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The bit that the proxy sets in the correlation ID of a request that it has duplicated. Real correlation IDs never
 /// have this bit, because clients count up from 0 or 1.
 const DUPLICATE_ID_BIT: i32 = 0x4000_0000;
-const PRODUCE: i16 = 0;
-const FETCH: i16 = 1;
+const PRODUCE_API_KEY: i16 = 0;
+const FETCH_API_KEY: i16 = 1;
 const OFFSET_COMMIT: i16 = 8;
 const JOIN_GROUP: i16 = 11;
 const API_VERSIONS: i16 = 18;
@@ -118,14 +118,14 @@ impl Proxy {
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
         let of_all = Arc::new(ProxyGlobalState::default());
         let proxy = Proxy { address, stopping, global_state: Arc::clone(&of_all) };
-        thread("proxy", move || {
+        spawn_thread("proxy", move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
                 let shared = ConnectionState { fault, in_flight: Mutex::default(), global_state: Arc::clone(&of_all) };
                 // If the broker is down, the client sees a closed connection, as it would without a proxy.
-                drop(connect(client, &broker, shared));
+                drop(proxy_connection(client, &broker, shared));
             }
         })?;
         Ok(proxy)
@@ -145,12 +145,12 @@ impl Drop for Proxy {
     }
 }
 
-fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
+fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).context("starting a thread")
 }
 
 /// Proxies one client connection with a thread per direction. Both exit when either socket closes.
-fn connect(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(), TestError> {
+fn proxy_connection(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(), TestError> {
     let broker = TcpStream::connect(broker).context("connecting the proxy to the broker")?;
     client.set_nodelay(true)?;
     broker.set_nodelay(true)?;
@@ -158,13 +158,17 @@ fn connect(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(
     let (from_client, to_client) = (client.try_clone()?, client);
     let (from_broker, to_broker) = (broker.try_clone()?, broker);
     let request_state = Arc::clone(&shared);
-    thread("proxy requests", move || forward_frames(from_client, to_broker, |frame| request_state.request(frame)))?;
-    thread("proxy responses", move || forward_frames(from_broker, to_client, |frame| shared.handle_response(frame)))
+    spawn_thread("proxy requests", move || {
+        forward_frames(from_client, to_broker, |frame| request_state.rewrite_request(frame))
+    })?;
+    spawn_thread("proxy responses", move || {
+        forward_frames(from_broker, to_client, |frame| shared.handle_response(frame))
+    })
 }
 
 /// Forwards the frames that `change` produces for each input frame, until it returns `None`.
 fn forward_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Option<Vec<Vec<u8>>>) {
-    while let Some(frames) = read(&mut from).and_then(&change) {
+    while let Some(frames) = read_frame(&mut from).and_then(&change) {
         for frame in frames {
             let size = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
             if to.write_all(&[&size[..], &frame].concat()).is_err() {
@@ -177,7 +181,7 @@ fn forward_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8
     drop(to.shutdown(Shutdown::Both));
 }
 
-fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
+fn read_frame(from: &mut TcpStream) -> Option<Vec<u8>> {
     let mut size = [0; 4];
     from.read_exact(&mut size).ok()?;
     let size = u32::from_be_bytes(size) as usize;
@@ -190,27 +194,27 @@ fn read_i16(frame: &[u8], at: usize) -> i16 {
     frame.get(at..at + 2).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]))
 }
 
-fn int(frame: &[u8], at: usize) -> i32 {
+fn read_i32(frame: &[u8], at: usize) -> i32 {
     frame.get(at..at + 4).map_or(0, |bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
 }
 
 impl ConnectionState {
     /// Returns the frames to send to the broker for a request. The request layout is key (2), version (2), correlation
     /// ID (4), client ID, body.
-    fn request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
-        let (key, version, id) = (read_i16(&frame, 0), read_i16(&frame, 2), int(&frame, 4));
-        self.global_state.fetch_count.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
+    fn rewrite_request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
+        let (key, version, id) = (read_i16(&frame, 0), read_i16(&frame, 2), read_i32(&frame, 4));
+        self.global_state.fetch_count.fetch_add(u64::from(key == FETCH_API_KEY), Ordering::Relaxed);
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let mut track = |id, action| drop(in_flight.insert(id, ProxiedRequest { key, version, action }));
         let frames = match (self.fault, key) {
-            (ProxyFault::DuplicatedBatch, PRODUCE) => {
+            (ProxyFault::DuplicatedBatch, PRODUCE_API_KEY) => {
                 track(id, ResponseAction::InjectFault);
                 track(id | DUPLICATE_ID_BIT, ResponseAction::Disconnect);
                 let mut second = frame.clone();
                 second[4..8].copy_from_slice(&(id | DUPLICATE_ID_BIT).to_be_bytes());
                 vec![frame, second]
             }
-            (ProxyFault::LostResponses | ProxyFault::StrippedProducerIds, PRODUCE) => {
+            (ProxyFault::LostResponses | ProxyFault::StrippedProducerIds, PRODUCE_API_KEY) => {
                 track(
                     id,
                     if self.is_new(&frame, version) { ResponseAction::Disconnect } else { ResponseAction::InjectFault },
@@ -220,7 +224,7 @@ impl ConnectionState {
                 vec![if forgets { map_batches(&frame, version >= 9, nobodys) } else { frame }]
             }
             (ProxyFault::LostCommit, OFFSET_COMMIT) => {
-                let group = group(&frame, version);
+                let group = offset_commit_group_id(&frame, version);
                 let commits = self.global_state.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 let first = commits.get(&(group.clone(), version)).cloned();
                 let is_lost = first.is_some();
@@ -262,7 +266,7 @@ impl ConnectionState {
     /// Returns the frames to send to the client for a response, or `None` to close the connection. The response layout
     /// is correlation ID (4), body.
     fn handle_response(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
-        let id = int(&frame, 0);
+        let id = read_i32(&frame, 0);
         let in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         let Some(ProxiedRequest { key, version, action }) = in_flight else { return Some(vec![frame]) };
         match action {
@@ -281,15 +285,15 @@ impl ConnectionState {
 
     fn inject_fault(&self, frame: Vec<u8>, key: i16, version: i16) -> Vec<u8> {
         match (self.fault, key) {
-            (ProxyFault::ReplayedRecords, FETCH) => {
+            (ProxyFault::ReplayedRecords, FETCH_API_KEY) => {
                 map_batches(&frame, version >= 12, |batches| self.replay_first_fetch(batches))
             }
-            (_, FETCH) => map_batches(&frame, version >= 12, |batches| corrupt_batches(self.fault, batches)),
+            (_, FETCH_API_KEY) => map_batches(&frame, version >= 12, |batches| corrupt_batches(self.fault, batches)),
             (ProxyFault::StaleGeneration, JOIN_GROUP) if version <= 5 => {
                 // The layout is throttle time (from version 2), error code, generation.
                 let at = if version >= 2 { 8 } else { 4 };
                 if read_i16(&frame, at) == 0 {
-                    self.global_state.generation.store(int(&frame, at + 2), Ordering::Relaxed);
+                    self.global_state.generation.store(read_i32(&frame, at + 2), Ordering::Relaxed);
                 }
                 frame
             }
@@ -308,7 +312,7 @@ impl ConnectionState {
 }
 
 /// Returns the group ID of an OffsetCommit, which is the first field of its body.
-fn group(frame: &[u8], version: i16) -> Vec<u8> {
+fn offset_commit_group_id(frame: &[u8], version: i16) -> Vec<u8> {
     let body = 8 + 2 + usize::try_from(read_i16(frame, 8)).unwrap_or(0);
     // From version 8, the header ends with tagged fields, and a string's length plus one is an unsigned varint. Group
     // IDs are short, so it takes one byte.
@@ -365,7 +369,7 @@ fn map_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) 
         out.extend_from_slice(&frame[copied..at - prefix]);
         let len_after = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         if flexible {
-            out.extend(uvarint(len_after + 1));
+            out.extend(encode_uvarint(len_after + 1));
         } else {
             out.extend(len_after.to_be_bytes());
         }
@@ -389,25 +393,25 @@ fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, us
         (!batches.is_empty() && rest.is_empty()).then_some(len)
     };
     if !flexible {
-        let len = usize::try_from(int(frame, at.checked_sub(4)?)).ok()?;
+        let len = usize::try_from(read_i32(frame, at.checked_sub(4)?)).ok()?;
         return is_complete(len).map(|len| (4, len));
     }
     // The start of the length varint is ambiguous, because the last bytes of the previous field can look like part of
     // it. Use the longest varint that gives a valid length.
     (1..=5.min(at)).rev().find_map(|prefix| {
-        let len = usize::try_from(varint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
+        let len = usize::try_from(decode_uvarint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
         is_complete(len).map(|len| (prefix, len))
     })
 }
 
 /// Decodes a varint that spans exactly `bytes`.
-fn varint(bytes: &[u8]) -> Option<u64> {
+fn decode_uvarint(bytes: &[u8]) -> Option<u64> {
     let (last, before) = bytes.split_last()?;
     let ends = last & 0x80 == 0 && before.iter().all(|byte| byte & 0x80 != 0);
     ends.then(|| bytes.iter().rev().fold(0, |number, byte| (number << 7) | u64::from(byte & 0x7F)))
 }
 
-fn uvarint(mut number: u32) -> Vec<u8> {
+fn encode_uvarint(mut number: u32) -> Vec<u8> {
     let mut out = Vec::new();
     while number >= 0x80 {
         out.push((number & 0x7F) as u8 | 0x80);
@@ -419,15 +423,15 @@ fn uvarint(mut number: u32) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ProxyFault, corrupt_batches, group, map_batches, uvarint, varint};
+    use super::{ProxyFault, corrupt_batches, decode_uvarint, encode_uvarint, map_batches, offset_commit_group_id};
     use crate::batches::{Batch, example_batch, split_batches};
 
     /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
     /// varint.
-    fn frame(flexible: bool, batches: &[Batch]) -> Vec<u8> {
+    fn frame_with_batches(flexible: bool, batches: &[Batch]) -> Vec<u8> {
         let run: Vec<u8> = batches.iter().flat_map(|batch| batch.0.clone()).collect();
         let len = u32::try_from(run.len()).expect("small");
-        let len = if flexible { uvarint(len + 1) } else { len.to_be_bytes().to_vec() };
+        let len = if flexible { encode_uvarint(len + 1) } else { len.to_be_bytes().to_vec() };
         [&b"before\xff\xff\xff\xff"[..], &len, &run, b"after"].concat()
     }
 
@@ -438,16 +442,16 @@ mod tests {
     #[test]
     fn varints_round_trip() {
         for number in [0, 1, 127, 128, 300, 1 << 20] {
-            assert_eq!(varint(&uvarint(number)), Some(u64::from(number)));
+            assert_eq!(decode_uvarint(&encode_uvarint(number)), Some(u64::from(number)));
         }
-        assert_eq!((varint(&[0x80]), varint(&[1, 1])), (None, None));
+        assert_eq!((decode_uvarint(&[0x80]), decode_uvarint(&[1, 1])), (None, None));
     }
 
     #[test]
     fn map_batches_without_changes_returns_the_original_frame() {
         for flexible in [false, true] {
             for batches in [three_batches(), vec![example_batch(0, b"x")]] {
-                let frame = frame(flexible, &batches);
+                let frame = frame_with_batches(flexible, &batches);
                 assert_eq!(map_batches(&frame, flexible, |batches| batches), frame);
                 assert_eq!(map_batches(b"no batch here", flexible, |_| Vec::new()), b"no batch here");
             }
@@ -457,26 +461,28 @@ mod tests {
     #[test]
     fn group_id_is_parsed_from_old_and_flexible_offset_commit() {
         let header = [0, 8, 0, 7, 0, 0, 0, 1, 0, 2, b'i', b'd'];
-        assert_eq!(group(&[&header[..], &[0, 3, b'a', b'b', b'c', 9]].concat(), 7), b"abc");
-        assert_eq!(group(&[&header[..], &[0, 4, b'a', b'b', b'c', 9]].concat(), 8), b"abc");
-        assert_eq!(group(&header, 8), b"");
+        assert_eq!(offset_commit_group_id(&[&header[..], &[0, 3, b'a', b'b', b'c', 9]].concat(), 7), b"abc");
+        assert_eq!(offset_commit_group_id(&[&header[..], &[0, 4, b'a', b'b', b'c', 9]].concat(), 8), b"abc");
+        assert_eq!(offset_commit_group_id(&header, 8), b"");
     }
 
     #[test]
     fn proxy_injects_each_fault() {
         for flexible in [false, true] {
             let changed = |mutant| {
-                map_batches(&frame(flexible, &three_batches()), flexible, |batches| corrupt_batches(mutant, batches))
+                map_batches(&frame_with_batches(flexible, &three_batches()), flexible, |batches| {
+                    corrupt_batches(mutant, batches)
+                })
             };
             assert_eq!(
                 changed(ProxyFault::LostBatch),
-                frame(flexible, &[three_batches()[0].clone(), three_batches()[2].clone()])
+                frame_with_batches(flexible, &[three_batches()[0].clone(), three_batches()[2].clone()])
             );
             let later: Vec<Batch> =
                 three_batches().into_iter().zip(8..).map(|(batch, at)| batch.with_base_offset(at)).collect();
-            assert_eq!(changed(ProxyFault::OffsetsOffByOne), frame(flexible, &later));
+            assert_eq!(changed(ProxyFault::OffsetsOffByOne), frame_with_batches(flexible, &later));
             let corrupted = changed(ProxyFault::WrongCrc);
-            assert_eq!(corrupted.len(), frame(flexible, &three_batches()).len());
+            assert_eq!(corrupted.len(), frame_with_batches(flexible, &three_batches()).len());
             assert!((0..corrupted.len()).all(|at| split_batches(&corrupted[at..]).0.is_empty()));
         }
     }

@@ -34,12 +34,12 @@ pub fn select_scenarios<S: Copy>(all: &[(&'static str, S)], words: &[String]) ->
 }
 
 /// A directory in which parallel test processes claim scenarios.
-pub struct Share(PathBuf);
+pub struct ScenarioClaimDir(PathBuf);
 
-impl Share {
+impl ScenarioClaimDir {
     /// Uses an existing directory for the claims.
-    pub fn from_dir(dir: &str) -> Share {
-        Share(PathBuf::from(dir))
+    pub fn from_dir(dir: &str) -> ScenarioClaimDir {
+        ScenarioClaimDir(PathBuf::from(dir))
     }
 
     /// Claims a scenario. Returns `false` if another process already has.
@@ -55,7 +55,7 @@ impl Share {
 /// Runs each scenario that no other process has claimed. Returns `true` if none failed.
 pub fn run<S: Copy>(
     scenarios: &[(&'static str, S)],
-    share: Option<&Share>,
+    share: Option<&ScenarioClaimDir>,
     play: impl Fn(S, &ScenarioContext<'_>) -> Result<(), TestError>,
 ) -> Result<bool, TestError> {
     // Start the watchdog first, so that its thread does not count as leaked by a scenario.
@@ -67,7 +67,7 @@ pub fn run<S: Copy>(
             continue;
         }
         let (started, context) = (now(), rig.scenario_context(name)?);
-        let ended = watchdog.run_with_timeout(name, || rig.end(play(scenario, &context)));
+        let ended = watchdog.run_with_timeout(name, || rig.end_scenario(play(scenario, &context)));
         tally.report_result(&context, &ended, (now() - started).as_secs_f64());
     }
     rig.close();
@@ -80,7 +80,7 @@ pub fn run<S: Copy>(
 impl ScenarioTotals {
     fn report_result(&mut self, context: &ScenarioContext<'_>, ended: &Result<(), TestError>, seconds: f64) {
         let name = context.name;
-        for (part, reason) in context.skipped.borrow().iter() {
+        for (part, reason) in context.skipped_parts.borrow().iter() {
             println!("test {name}::{part} ... ignored, {}", reason.replace('\n', " "));
             self.skipped += 1;
         }
@@ -106,15 +106,15 @@ impl ScenarioTotals {
 
 #[cfg(test)]
 mod tests {
-    use super::{Share, select_scenarios};
+    use super::{ScenarioClaimDir, select_scenarios};
 
     #[test]
     fn scenario_is_claimed_by_only_one_process() {
         let dir = test_util::TempDir::new("shared-scenarios");
-        let share = || Share::from_dir(&dir.display().to_string());
-        let take = |share: Share, name| share.try_claim(name).expect("the directory should exist");
+        let share = || ScenarioClaimDir::from_dir(&dir.display().to_string());
+        let take = |share: ScenarioClaimDir, name| share.try_claim(name).expect("the directory should exist");
         assert!(take(share(), "a") && !take(share(), "a") && take(share(), "b"));
-        assert!(Share::from_dir("no such folder").try_claim("a").is_err());
+        assert!(ScenarioClaimDir::from_dir("no such folder").try_claim("a").is_err());
     }
 
     #[test]

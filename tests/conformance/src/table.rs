@@ -36,7 +36,7 @@ const STABLE_OUTPUT_COUNT: usize = 20;
 const CURRENT_RUN_MIN_TIMESTAMP_MS: u64 = 1_701_000_000_000;
 
 /// The table files, in execution order.
-pub(crate) const FILES: &[&str] =
+pub(crate) const TABLE_FILES: &[&str] =
     &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt", "shares.txt"];
 
 /// A command or check, with its expected output.
@@ -89,7 +89,7 @@ impl TargetNodes {
     /// Sets the replication factor of a `create` command for a multi-node cluster. By default, the topic gets a replica
     /// on every node. A row only gives an explicit replica count to test one that is too large, so that count becomes
     /// the number of nodes plus one.
-    fn command(&self, command: String) -> String {
+    fn with_replication_factor(&self, command: String) -> String {
         let nodes = 1 + self.other_addresses.len();
         match command.split_once(" replicas=") {
             _ if nodes == 1 || !command.starts_with("create ") => command,
@@ -186,7 +186,7 @@ impl Row {
     }
 
     /// Returns why this client, or this `reader<writer` pair, skips the row.
-    pub(crate) fn limit(&self, client: &str) -> Option<&str> {
+    pub(crate) fn skip_reason(&self, client: &str) -> Option<&str> {
         self.limits.iter().find(|(limited, _)| limited == client).map(|(_, reason)| reason.as_str())
     }
 
@@ -206,7 +206,7 @@ impl Row {
     }
 
     /// Like [`Row::run`], but records the actual output as the expectation.
-    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
+    pub(crate) fn record_expectations(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
         let family = peer.family.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == StepKind::Check {
@@ -248,11 +248,11 @@ impl Row {
     ) -> Result<Vec<String>, TestError> {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
-        let command = site.command(step.command.replace("$t", &topic).replace("$g", &group));
+        let command = site.with_replication_factor(step.command.replace("$t", &topic).replace("$g", &group));
         let until = now() + EVENTUAL_DEADLINE;
         loop {
             let actual = match step.kind {
-                StepKind::Check => check(&command, &site.data).map(|()| Vec::new())?,
+                StepKind::Check => check_stored_batches(&command, &site.data).map(|()| Vec::new())?,
                 _ => peer.run_command(&command)?,
             };
             if actual == ["created"] {
@@ -295,12 +295,12 @@ fn describe_mismatch(step: &Step, actual: &[String]) -> String {
 
 /// The errors for a producer that was fenced or timed out. Which one a client reports depends on the request that it
 /// sent first.
-const FENCED: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
+const FENCING_ERRORS: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
 
 /// Normalizes timestamps from the current run and the equivalent fencing errors.
 fn normalize_timestamps(line: &str) -> String {
-    if FENCED.contains(&line) {
-        return FENCED[0].to_owned();
+    if FENCING_ERRORS.contains(&line) {
+        return FENCING_ERRORS[0].to_owned();
     }
     let Some((before, rest)) = line.split_once(" ts=") else { return line.to_owned() };
     let end = rest.find(' ').unwrap_or(rest.len());
@@ -315,24 +315,24 @@ fn normalize_timestamps(line: &str) -> String {
 ///   skip compression that saves nothing.
 /// - `batches TOPIC PARTITION MAX`: the records are in at most `MAX` batches.
 /// - `idempotent TOPIC PARTITION yes|no`: all batches, or none, have a producer ID.
-fn check(command: &str, data: &Path) -> Result<(), TestError> {
+fn check_stored_batches(command: &str, data: &Path) -> Result<(), TestError> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[..] {
         ["codecs", topic, partitions, codec] => {
             let mut found = Vec::new();
             for partition in 0..partitions.parse::<u32>().unwrap_or(0) {
-                found.extend(codecs(data, topic, partition)?);
+                found.extend(read_batch_codecs(data, topic, partition)?);
             }
             let matches = found.contains(&codec) && found.iter().all(|one| *one == codec || *one == "none");
             ensure(matches, || format!("`{command}`: the batches are stored as {found:?}"))
         }
         ["batches", topic, partition, max] => {
-            let count = batches(data, topic, partition)?.len();
+            let count = read_first_segment_batches(data, topic, partition)?.len();
             let matches = (1..=max.parse().unwrap_or(0)).contains(&count);
             ensure(matches, || format!("`{command}`: there are {count} batches"))
         }
         ["idempotent", topic, partition, expected @ ("yes" | "no")] => {
-            let batches = batches(data, topic, partition)?;
+            let batches = read_first_segment_batches(data, topic, partition)?;
             let matches =
                 !batches.is_empty() && batches.iter().all(|batch| batch.has_producer() == (expected == "yes"));
             ensure(matches, || format!("`{command}`: {batches:?}"))
@@ -342,14 +342,14 @@ fn check(command: &str, data: &Path) -> Result<(), TestError> {
 }
 
 /// Returns the codec of each batch in a partition's first segment.
-fn codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, TestError> {
-    const NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-    let batches = batches(data, topic, partition)?;
-    Ok(batches.iter().map(|batch| NAMES.get(batch.codec()).copied().unwrap_or("?")).collect())
+fn read_batch_codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, TestError> {
+    const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+    let batches = read_first_segment_batches(data, topic, partition)?;
+    Ok(batches.iter().map(|batch| CODEC_NAMES.get(batch.codec()).copied().unwrap_or("?")).collect())
 }
 
 /// Returns the batches in a partition's first segment.
-fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, TestError> {
+fn read_first_segment_batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, TestError> {
     let path = data.join(format!("{topic}-{partition}")).join("00000000000000000000.log");
     let bytes = std::fs::read(&path).map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))?;
     Ok(conformance::batches::split_batches(&bytes).0)
@@ -357,7 +357,7 @@ fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batc
 
 #[cfg(test)]
 mod tests {
-    use super::{FILES, StepKind, normalize_timestamps, parse, serialize_rows};
+    use super::{StepKind, TABLE_FILES, normalize_timestamps, parse, serialize_rows};
 
     const SAMPLE_TABLE: &str = "## one\nneeds 68\nshared\nalso sarama kafkajs\n- node: it cannot\n> create $t 1\ncreated\n>? list $t\n! batches $t 0 5\n\n## two\n> x\n";
 
@@ -365,7 +365,7 @@ mod tests {
     fn table_round_trips_through_parse_and_write() {
         let rows = parse(SAMPLE_TABLE).expect("well-formed");
         assert_eq!((rows.len(), rows[0].required_api_key, rows[0].is_cross_client), (2, Some(68), true));
-        assert_eq!(rows[0].limit("node"), Some("it cannot"));
+        assert_eq!(rows[0].skip_reason("node"), Some("it cannot"));
         assert!(rows[0].applies_to("sarama") && !rows[1].applies_to("sarama") && rows[1].applies_to("node"));
         assert_eq!(rows[0].steps[0].expected, ["created"]);
         assert_eq!(
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn every_step_of_the_table_has_an_expectation() {
-        for file in FILES {
+        for file in TABLE_FILES {
             let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("table").join(file);
             let rows =
                 parse(&std::fs::read_to_string(&path).expect("the table file should exist")).expect("well-formed");

@@ -5,7 +5,7 @@
 
 use crate::error::{ErrorContext, TestError, fail};
 use crate::external_tools;
-use crate::java::{FAST_STARTUP_FLAGS, java};
+use crate::java::{FAST_STARTUP_FLAGS, java_command};
 use crate::process::{kill, tail};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -42,7 +42,7 @@ impl TablePeer {
     /// Starts the family's program against a broker, logging to a file in `dir`. `further` holds peer-specific
     /// settings. Skips if the family is unavailable.
     pub fn start(family: &'static str, address: &str, further: &[&str], dir: &Path) -> Result<TablePeer, TestError> {
-        let mut command = command(family)?;
+        let mut command = peer_command(family)?;
         command.arg(address).args(further);
         let log = dir.join(format!("{family}.log"));
         let stderr = File::options().create(true).append(true).open(&log).context(log.display())?;
@@ -96,9 +96,9 @@ impl Drop for TablePeer {
 }
 
 /// Builds the command for a family's program, downloading its packages if needed.
-fn command(family: &str) -> Result<Command, TestError> {
+fn peer_command(family: &str) -> Result<Command, TestError> {
     let python = |client: &str| {
-        let mut command = Command::new(external_tools::python()?);
+        let mut command = Command::new(external_tools::python_with_clients()?);
         command.arg(external_tools::manifests_dir().join("python_table.py")).arg(client);
         Ok(command)
     };
@@ -111,14 +111,14 @@ fn command(family: &str) -> Result<Command, TestError> {
         "java" => {
             let jars = external_tools::kafka_jars()?;
             let classes = external_tools::java_peer(&jars)?;
-            let mut command = java(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx256m"]].concat());
+            let mut command = java_command(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx256m"]].concat());
             command.arg("TablePeer");
             Ok(command)
         }
         "librdkafka" => python("confluent"),
         "kafka-python" => python("pure"),
         "kcat" => {
-            external_tools::kcat()?;
+            external_tools::kcat_binary()?;
             let mut command = Command::new(external_tools::system_python()?);
             command.arg(external_tools::manifests_dir().join("kcat_table.py"));
             Ok(command)

@@ -8,7 +8,7 @@ use std::net::TcpStream;
 /// The maximum response size in bytes. No request here gets a larger one.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 /// An entry of an ApiVersions response: API key, minimum version and maximum version.
-pub type Row = (i16, i16, i16);
+pub type ApiVersionRange = (i16, i16, i16);
 
 /// Opens a connection with read and write timeouts.
 pub fn connect(address: &str) -> Result<TcpStream, TestError> {
@@ -21,7 +21,7 @@ pub fn connect(address: &str) -> Result<TcpStream, TestError> {
 }
 
 /// Encodes a request frame: size, header v1 with client ID `rig`, and `body`.
-pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
+pub fn request_frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut inner = Vec::new();
     inner.extend_from_slice(&api_key.to_be_bytes());
     inner.extend_from_slice(&version.to_be_bytes());
@@ -46,8 +46,8 @@ pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, TestError> {
 }
 
 /// Sends ApiVersions v0 and returns the key and version range of every API.
-pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, TestError> {
-    stream.write_all(&frame(18, 0, 7, &[])).context("sending ApiVersions")?;
+pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<ApiVersionRange>, TestError> {
+    stream.write_all(&request_frame(18, 0, 7, &[])).context("sending ApiVersions")?;
     let (error, rows) = parse_api_versions(&read_frame(stream)?, 7)?;
     ensure(error == 0, || format!("ApiVersions returned error {error}"))?;
     Ok(rows)
@@ -62,7 +62,7 @@ pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<
     body.extend(1_i32.to_be_bytes());
     body.extend(partition.to_be_bytes());
     body.extend((-1_i64).to_be_bytes());
-    stream.write_all(&frame(2, 1, 9, &body)).context("sending ListOffsets")?;
+    stream.write_all(&request_frame(2, 1, 9, &body)).context("sending ListOffsets")?;
     let response = read_frame(stream)?;
     // The error code follows the correlation ID, one topic name and one partition index.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
@@ -73,7 +73,7 @@ pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<
 }
 
 /// Parses an ApiVersions v0 response into its error code and entries.
-pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<Row>), TestError> {
+pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<ApiVersionRange>), TestError> {
     let got = frame.get(..4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
     ensure(got == Some(correlation_id), || format!("correlation ID {got:?}, expected {correlation_id}"))?;
     let short: Vec<i16> = frame[4..].chunks_exact(2).map(|pair| i16::from_be_bytes([pair[0], pair[1]])).collect();

@@ -1,6 +1,6 @@
 //! A three-node cluster of real processes, and a `read_committed` consumer that survives the loss of any node.
 
-use crate::committed::committed;
+use crate::committed::read_committed_records;
 use crate::volume::PowerLossMode::{JournalKept, JournalLost};
 use crate::volume::{self, Volume};
 use crate::wire::connection::{Connection, Request};
@@ -8,11 +8,11 @@ use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::network::{Network, PartitionDirection};
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 use std::path::{Path, PathBuf};
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 /// The size of a node's dedicated file system, if it has one.
 const VOLUME_MIB: u64 = 512;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
@@ -58,7 +58,7 @@ pub enum NodeIsolation {
 }
 
 struct Member {
-    plan: Plan,
+    plan: LaunchConfig,
     /// The binary to run after the next clean shutdown, or `None` for the current build.
     next_binary: Option<PathBuf>,
     process: Option<ChildProcess>,
@@ -99,11 +99,11 @@ impl<'a> Cluster<'a> {
         ctx: &'a ScenarioContext<'a>,
         isolation: NodeIsolation,
         older: Option<&Path>,
-        adjust: impl Fn(Plan) -> Plan,
+        adjust: impl Fn(LaunchConfig) -> LaunchConfig,
     ) -> Result<Cluster<'a>, TestError> {
         let network = (isolation == NodeIsolation::NetworkNamespace).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
-            let plan = ctx.plan_for(BrokerKind::Thalweg)?.with_config("min.insync.replicas", "2");
+            let plan = ctx.launch_config_for(BrokerKind::Thalweg)?.with_config("min.insync.replicas", "2");
             let plan = plan
                 .with_config("offsets.topic.replication.factor", "3")
                 .with_config("transaction.state.log.min.isr", "2");
@@ -113,9 +113,9 @@ impl<'a> Cluster<'a> {
                 None => plan,
             })
         };
-        let plans: Result<Vec<Plan>, TestError> = (1..=NODES).map(plan).collect();
+        let plans: Result<Vec<LaunchConfig>, TestError> = (1..=NODE_COUNT).map(plan).collect();
         let mut members = Vec::new();
-        for (at, mut plan) in Plan::static_cluster(plans?).into_iter().enumerate() {
+        for (at, mut plan) in LaunchConfig::static_cluster(plans?).into_iter().enumerate() {
             let mount = || Volume::ext4(&ctx.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
             let volume = (isolation == NodeIsolation::Volume).then(mount).transpose()?;
             plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mount_point.join("data"));
@@ -129,7 +129,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns the bootstrap servers.
-    pub fn bootstrap(&self) -> String {
+    pub fn bootstrap_servers(&self) -> String {
         self.members.iter().map(|member| member.plan.address()).collect::<Vec<_>>().join(",")
     }
 
@@ -183,10 +183,13 @@ impl<'a> Cluster<'a> {
             member.process.iter().try_for_each(|running| member.plan.await_ready(running).map(drop))?;
         }
         let in_sync = || {
-            let topics =
-                self.send_to_any_node(&messages::metadata()).map(|body| messages::topics(&body)).transpose()?;
-            let is_in_sync =
-                |metadata: &messages::PartitionMetadata| metadata.leader > 0 && metadata.replicas == (NODES, NODES);
+            let topics = self
+                .send_to_any_node(&messages::metadata())
+                .map(|body| messages::parse_metadata_response(&body))
+                .transpose()?;
+            let is_in_sync = |metadata: &messages::PartitionMetadata| {
+                metadata.leader > 0 && metadata.replicas == (NODE_COUNT, NODE_COUNT)
+            };
             Ok(topics.filter(|topics| topics.iter().flat_map(|(_, metadata)| metadata).all(is_in_sync)).map(drop))
         };
         poll_until(CLIENT_DEADLINE, || "a replica is not in sync".to_owned(), in_sync)
@@ -203,7 +206,7 @@ impl<'a> Cluster<'a> {
 
     fn current_leader(&self, topic: &str, partition: i32) -> Result<Option<i32>, TestError> {
         let Some(body) = self.send_to_any_node(&messages::metadata()) else { return Ok(None) };
-        let topics = messages::topics(&body)?;
+        let topics = messages::parse_metadata_response(&body)?;
         let mut metadata = topics.iter().filter(|(name, _)| name == topic).flat_map(|(_, metadata)| metadata);
         Ok(metadata
             .find(|metadata| metadata.partition == partition && metadata.leader > 0)
@@ -297,7 +300,7 @@ impl Member {
 }
 
 /// A `read_committed` consumer of one partition.
-pub struct Reader {
+pub struct ReadCommittedConsumer {
     topic: &'static str,
     partition: i32,
     leader: Option<Connection>,
@@ -312,10 +315,10 @@ pub struct Reader {
     pub ignores_aborts: bool,
 }
 
-impl Reader {
+impl ReadCommittedConsumer {
     /// Creates a reader at offset 0.
-    pub fn new(topic: &'static str, partition: i32) -> Reader {
-        Reader {
+    pub fn new(topic: &'static str, partition: i32) -> ReadCommittedConsumer {
+        ReadCommittedConsumer {
             topic,
             partition,
             leader: None,
@@ -346,12 +349,16 @@ impl Reader {
             self.leader = None;
             return Ok(false);
         };
-        let fetched = messages::fetched(&body)?;
+        let fetched = messages::parse_fetch_response(&body)?;
         let Some((_, fetched)) = fetched.first().filter(|(_, fetched)| fetched.error == 0) else {
             self.leader = None;
             return Ok(false);
         };
-        let seen = committed(&fetched.records, self.next, if self.ignores_aborts { &[] } else { &fetched.aborted })?;
+        let seen = read_committed_records(
+            &fetched.records,
+            self.next,
+            if self.ignores_aborts { &[] } else { &fetched.aborted },
+        )?;
         self.next = seen.next;
         self.values.extend(seen.values);
         self.keys.extend(seen.keys);

@@ -1,12 +1,12 @@
 //! Computes the records that a `read_committed` consumer sees. Does no I/O.
 
-use crate::wire::batch::{records, split_batches};
+use crate::wire::batch::{parse_records, split_batches};
 use conformance::error::TestError;
 use std::collections::BTreeSet;
 
 /// Flags in a batch's attributes.
-const TRANSACTIONAL: u8 = 16;
-const CONTROL: u8 = 32;
+const TRANSACTIONAL_FLAG: u8 = 16;
+const CONTROL_FLAG: u8 = 32;
 
 /// The committed content of a range of a partition's log.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -23,20 +23,20 @@ pub struct CommittedRecords {
 
 /// Reads the complete batches in `bytes` from offset `from` on. `aborted` holds the producer ID and first offset of
 /// each aborted transaction in that range.
-pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<CommittedRecords, TestError> {
+pub fn read_committed_records(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<CommittedRecords, TestError> {
     let mut seen = CommittedRecords { next: from, ..CommittedRecords::default() };
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
     for batch in split_batches(bytes) {
-        let (producer, attributes, records) = (producer_id(batch), batch[22], records(batch)?);
+        let (producer, attributes, records) = (producer_id(batch), batch[22], parse_records(batch)?);
         let Some(last) = records.last().map(|record| record.offset) else { continue };
         let txn = aborted.iter().find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));
         seen.next = last + 1;
-        if attributes & CONTROL != 0 {
+        if attributes & CONTROL_FLAG != 0 {
             ended.extend(txn);
             continue;
         }
         let new = records.iter().filter(|record| record.offset >= from);
-        if attributes & TRANSACTIONAL != 0 && txn.is_some() {
+        if attributes & TRANSACTIONAL_FLAG != 0 && txn.is_some() {
             seen.aborted += new.count();
         } else {
             seen.keys.extend(new.clone().map(|record| String::from_utf8_lossy(record.key).into_owned()));
@@ -54,15 +54,15 @@ fn producer_id(batch: &[u8]) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{CONTROL, CommittedRecords, TRANSACTIONAL, committed};
-    use crate::wire::batch::{Producer, build, value_bytes, write_crc};
-    use history_checker::Value;
+    use super::{CONTROL_FLAG, CommittedRecords, TRANSACTIONAL_FLAG, read_committed_records};
+    use crate::wire::batch::{ProducerFields, build, value_bytes, write_crc};
+    use history_checker::RecordValueId;
 
     /// Builds a producer's batch at `offset`, with two records or one marker.
     fn batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {
-        let first = Value { producer: 0, counter: u64::from(offset) };
-        let count = if attributes & CONTROL == 0 { 2 } else { 1 };
-        let mut bytes = build(first, count, 0, 0, Producer { id: producer, epoch: 0, sequence: 0 });
+        let first = RecordValueId { producer: 0, counter: u64::from(offset) };
+        let count = if attributes & CONTROL_FLAG == 0 { 2 } else { 1 };
+        let mut bytes = build(first, count, 0, 0, ProducerFields { id: producer, epoch: 0, sequence: 0 });
         bytes[7] = offset;
         bytes[22] = attributes;
         write_crc(&mut bytes);
@@ -70,25 +70,25 @@ mod tests {
     }
 
     fn values(counters: &[u64]) -> Vec<String> {
-        let value = |counter: &u64| value_bytes(Value { producer: 0, counter: *counter }, 0, 0);
+        let value = |counter: &u64| value_bytes(RecordValueId { producer: 0, counter: *counter }, 0, 0);
         counters.iter().map(|counter| String::from_utf8_lossy(&value(counter)).into_owned()).collect()
     }
 
     #[test]
     fn committed_read_skips_only_records_of_aborted_transactions() {
         let log = [
-            batch(7, 0, TRANSACTIONAL),
-            batch(8, 2, TRANSACTIONAL),
+            batch(7, 0, TRANSACTIONAL_FLAG),
+            batch(8, 2, TRANSACTIONAL_FLAG),
             batch(9, 4, 0),
-            batch(7, 6, TRANSACTIONAL | CONTROL),
-            batch(7, 7, TRANSACTIONAL),
-            batch(8, 9, TRANSACTIONAL | CONTROL),
-            batch(7, 10, TRANSACTIONAL | CONTROL),
-            batch(7, 11, TRANSACTIONAL),
-            batch(7, 13, TRANSACTIONAL | CONTROL),
+            batch(7, 6, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            batch(7, 7, TRANSACTIONAL_FLAG),
+            batch(8, 9, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            batch(7, 10, TRANSACTIONAL_FLAG | CONTROL_FLAG),
+            batch(7, 11, TRANSACTIONAL_FLAG),
+            batch(7, 13, TRANSACTIONAL_FLAG | CONTROL_FLAG),
         ]
         .concat();
-        let seen = committed(&log, 0, &[(7, 0), (7, 11)]).expect("sound");
+        let seen = read_committed_records(&log, 0, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
             CommittedRecords {
@@ -98,12 +98,12 @@ mod tests {
                 next: 14
             }
         );
-        let seen = committed(&log, 3, &[(7, 0), (7, 11)]).expect("sound");
+        let seen = read_committed_records(&log, 3, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
             CommittedRecords { values: values(&[3, 4, 5, 7, 8]), keys: vec![String::new(); 5], aborted: 2, next: 14 },
             "from the middle of a batch"
         );
-        assert_eq!(committed(&log, 0, &[]).expect("sound").aborted, 0);
+        assert_eq!(read_committed_records(&log, 0, &[]).expect("sound").aborted, 0);
     }
 }

@@ -3,13 +3,13 @@
 //! until all batches are acknowledged, shuts the node down cleanly, verifies all data, and starts the node once more.
 //! This module only injects the faults; the history checker validates the result.
 
-use crate::load::{Cast, Load, NodeState, read_log};
-use crate::node::{Node, Plan};
+use crate::load::{Load, LoadProfile, NodeState, read_log};
+use crate::node::{LaunchConfig, Node};
 use crate::rng::Rng;
 use crate::volume::{PowerLossMode, Volume};
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
-use history_checker::{CheckReport, Event, Span, check};
+use history_checker::{CheckReport, Event, Span, check_single_node_history};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -60,9 +60,9 @@ pub struct FaultSeries<'a> {
     /// The seed for all random choices.
     pub seed: u64,
     /// The client configuration.
-    pub cast: Cast,
+    pub cast: LoadProfile,
     /// A wrapper command that runs the node.
-    pub wrapper: Vec<PathBuf>,
+    pub wrapper_command: Vec<PathBuf>,
 }
 
 /// The statistics of a series of faults.
@@ -71,15 +71,15 @@ pub struct FaultStats {
     /// The number of faults injected.
     pub fault_count: u32,
     /// Records acknowledged with acks=all.
-    pub acked_all: u64,
+    pub acks_all_records: u64,
     /// Records acknowledged with acks=1.
-    pub acked_leader: u64,
+    pub acks_one_records: u64,
     /// Acknowledged records that were lost.
     pub lost_records: u64,
     /// Duplicated records.
     pub duplicated_records: u64,
     /// Records with acks=1 that were lost in a power loss, which is allowed.
-    pub lost_acked_leader: u64,
+    pub lost_acks_one_records: u64,
     /// Acknowledged offset commits.
     pub commits: u64,
     /// The slowest startup after a fault.
@@ -92,11 +92,11 @@ pub struct FaultStats {
 
 impl FaultStats {
     fn add(&mut self, result: &CheckReport, label: &str) {
-        self.acked_all += result.acks_all_records;
-        self.acked_leader += result.acks_leader_records;
+        self.acks_all_records += result.acks_all_records;
+        self.acks_one_records += result.acks_leader_records;
         self.lost_records += result.lost_records;
         self.duplicated_records += result.duplicated_records;
-        self.lost_acked_leader += result.allowed_losses;
+        self.lost_acks_one_records += result.allowed_losses;
         self.commits += result.acked_commits;
         self.anomalies.extend(result.anomalies.iter().map(|anomaly| format!("{label}: {anomaly}")));
     }
@@ -107,12 +107,12 @@ impl FaultStats {
             "{} faults, {} records acked with acks=all and {} with acks=1, {} commits: {} lost, {} duplicated, {} \
              acks=1 records lost to power losses; {} ms per fault, slowest start {} ms",
             self.fault_count,
-            self.acked_all,
-            self.acked_leader,
+            self.acks_all_records,
+            self.acks_one_records,
             self.commits,
             self.lost_records,
             self.duplicated_records,
-            self.lost_acked_leader,
+            self.lost_acks_one_records,
             self.elapsed.as_millis() / u128::from(self.fault_count.max(1)),
             self.slowest_start.as_millis(),
         )
@@ -143,7 +143,7 @@ struct FaultRound {
     // Declared before the volume, so that the node has exited when the volume is unmounted.
     node: Option<Node>,
     load: Load,
-    plan: Plan,
+    plan: LaunchConfig,
     volume: Option<Volume>,
     data: PathBuf,
 }
@@ -163,7 +163,7 @@ impl FaultRound {
         if data.exists() {
             std::fs::remove_dir_all(&data).context(data.display())?;
         }
-        let mut plan = Plan::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
+        let mut plan = LaunchConfig::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
             .with_config("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
             .with_config("replica.high.watermark.checkpoint.interval.ms", 500);
         let load = Load::start(storm.cast, seed)?;
@@ -172,13 +172,13 @@ impl FaultRound {
         // than the minimum allowed for `segment.bytes`.
         let index = [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
         load.create_topic(&node.address, &[("segment.index.bytes", &index), ("retention.ms", "-1")])?;
-        let node = if storm.wrapper.is_empty() {
+        let node = if storm.wrapper_command.is_empty() {
             node
         } else {
             // Stop the node cleanly once, so that the newly formatted log directory is on disk. The faults are meant to
             // hit records, not the formatting.
             node.stop()?;
-            plan.wrapper.clone_from(&storm.wrapper);
+            plan.wrapper_command.clone_from(&storm.wrapper_command);
             plan.start()?
         };
         Ok(FaultRound { seed, rng, kind: storm.kind, node: Some(node), load, plan, volume, data })
@@ -193,19 +193,19 @@ impl FaultRound {
             stats.slowest_start = stats.slowest_start.max(node.startup_time);
             self.node = Some(node);
             self.read_logs().context(format!("after {fault:?}"))?;
-            let result = check(self.load.history());
+            let result = check_single_node_history(self.load.history());
             if !result.anomalies.is_empty() {
                 stats.add(&result, &format!("seed {}, after {fault:?}", self.seed));
                 return Ok(());
             }
         }
-        self.open();
+        self.resume_load();
         self.load.drain()?;
         self.node.take().map_or(Ok(()), Node::stop)?;
-        self.plan.verify()?;
+        self.plan.verify_log_dirs()?;
         self.node = Some(self.start()?);
         self.read_logs()?;
-        stats.add(&check(self.load.history()), &format!("seed {}, at the end", self.seed));
+        stats.add(&check_single_node_history(self.load.history()), &format!("seed {}, at the end", self.seed));
         self.node.take().map_or(Ok(()), Node::stop)
     }
 
@@ -221,15 +221,15 @@ impl FaultRound {
         }
     }
 
-    fn open(&self) {
+    fn resume_load(&self) {
         if let Some(node) = &self.node {
-            self.load.open(&node.address);
+            self.load.open_gate(&node.address);
         }
     }
 
     /// Runs the load and injects a fault. On return, the node is down and its file system is remounted.
     fn inject_node_fault(&mut self, fault: NodeFault) -> Result<(), TestError> {
-        self.open();
+        self.resume_load();
         let more = 200 + self.rng.below(6_000);
         self.load.await_acks(more, CLIENT_DEADLINE)?;
         match fault {
@@ -243,13 +243,13 @@ impl FaultRound {
             }
             NodeFault::KillThenPowerLoss => {
                 self.kill(false)?;
-                self.load.close()?;
+                self.load.close_gate()?;
                 self.node = Some(self.start()?);
                 self.read_logs()?;
                 self.cut_power(PowerLossMode::JournalLost, &[])?;
             }
         }
-        self.load.close()?;
+        self.load.close_gate()?;
         match &self.volume {
             Some(volume) => volume.remount(),
             None => Ok(()),
@@ -271,7 +271,7 @@ impl FaultRound {
         volume.cut_power(mode, ranges)?;
         self.kill(false)?;
         // Wait until the responses that were in flight at the power loss have been read.
-        self.load.close()?;
+        self.load.close_gate()?;
         self.load.accept_responses();
         let span = Span { invoked, completed: self.load.shared.tick() };
         self.load.record_event(Event::PowerLoss(span));

@@ -37,7 +37,7 @@ pub const STORAGE_ERROR: i16 = 56;
 
 /// The number and behavior of the clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Cast {
+pub struct LoadProfile {
     /// The partition count of the topic.
     pub partitions: i32,
     /// The replication factor. If above 1, the topic has one partition and clients look up its leader.
@@ -47,7 +47,7 @@ pub struct Cast {
     /// The number of acks=1 producers, and also of acks=0 producers.
     pub non_idempotent_producers: u32,
     /// The number of consumers.
-    pub consumers: u32,
+    pub consumer_count: u32,
     /// The number of groups, each with one committer.
     pub groups: u32,
     /// Whether topics are created and deleted.
@@ -60,14 +60,14 @@ pub struct Cast {
     pub partitions_per_request: usize,
 }
 
-impl Default for Cast {
-    fn default() -> Cast {
-        Cast {
+impl Default for LoadProfile {
+    fn default() -> LoadProfile {
+        LoadProfile {
             partitions: 4,
             replicas: 1,
             idempotent: 3,
             non_idempotent_producers: 1,
-            consumers: 2,
+            consumer_count: 2,
             groups: 2,
             topics: true,
             batch_records_max: 8,
@@ -79,7 +79,7 @@ impl Default for Cast {
 
 /// State that all clients share.
 pub struct SharedState {
-    cast: Cast,
+    cast: LoadProfile,
     gate: ClientGate,
     logical_clock: AtomicU64,
     events: Mutex<Vec<Event>>,
@@ -115,7 +115,7 @@ impl SharedState {
         Ok((Span { invoked, completed: self.tick() }, body))
     }
 
-    fn record(&self, events: &mut Vec<Event>) {
+    fn record_events(&self, events: &mut Vec<Event>) {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).append(events);
     }
 
@@ -153,7 +153,7 @@ pub struct Load {
 
 impl Load {
     /// Starts the clients; they wait until [`Load::open`].
-    pub fn start(cast: Cast, seed: u64) -> Result<Load, TestError> {
+    pub fn start(cast: LoadProfile, seed: u64) -> Result<Load, TestError> {
         let mut clients: Vec<Box<dyn Client>> = Vec::new();
         let mut number = 0;
         let mut next = || {
@@ -168,14 +168,14 @@ impl Load {
                 clients.push(Box::new(non_idempotent::NonIdempotentProducer::new(next(), acks, &cast, seed)));
             }
         }
-        for _ in 0..cast.consumers {
-            clients.push(Box::new(reader::Reader::new(&cast)));
+        for _ in 0..cast.consumer_count {
+            clients.push(Box::new(reader::TailingConsumer::new(&cast)));
         }
         for group in 0..cast.groups {
             clients.push(Box::new(committer::OffsetCommitClient::new(group, &cast)));
         }
         if cast.topics {
-            clients.push(Box::new(topics::Topics::default()));
+            clients.push(Box::new(topics::TopicChurnClient::default()));
         }
         let shared = Arc::new(SharedState {
             cast,
@@ -202,7 +202,7 @@ impl Load {
     }
 
     /// Lets the clients connect. For a cluster, `address` is a comma-separated list of all nodes in ID order.
-    pub fn open(&self, address: &str) {
+    pub fn open_gate(&self, address: &str) {
         self.shared.gate.open(address);
     }
 
@@ -238,7 +238,7 @@ impl Load {
     }
 
     /// Closes the gate and waits until every client is idle. The node must either respond or be down.
-    pub fn close(&mut self) -> Result<(), TestError> {
+    pub fn close_gate(&mut self) -> Result<(), TestError> {
         let rested = self.shared.gate.close(CLIENT_DEADLINE);
         self.collect_events();
         if rested { Ok(()) } else { fail("a client is still waiting for a response") }
@@ -248,7 +248,7 @@ impl Load {
     pub fn drain(&mut self) -> Result<(), TestError> {
         self.shared.draining.store(true, Ordering::SeqCst);
         let drained = self.shared.gate.await_idle(CLIENT_DEADLINE);
-        self.close()?;
+        self.close_gate()?;
         self.shared.draining.store(false, Ordering::SeqCst);
         if drained { Ok(()) } else { fail("an idempotent producer still has unacknowledged batches") }
     }
@@ -264,7 +264,7 @@ impl Load {
     }
 
     /// Returns the client configuration.
-    pub fn cast(&self) -> &Cast {
+    pub fn profile(&self) -> &LoadProfile {
         &self.shared.cast
     }
 
@@ -276,7 +276,7 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.shared.gate.end();
+        self.shared.gate.shut_down();
         for thread in self.threads.drain(..) {
             // Ignore the join error. A client that panicked has already printed its message to stderr, and the scenario
             // fails because of the missing acknowledgements.
@@ -290,7 +290,8 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.enter(number, last) {
         let mut events = Vec::new();
-        let connected = if world.is_cluster() { leader::connect(world, &address) } else { Connection::open(&address) };
+        let connected =
+            if world.is_cluster() { leader::connect_to_leader(world, &address) } else { Connection::open(&address) };
         let is_reached = connected.is_ok();
         let ended = connected.and_then(|mut connection| {
             let ended = client.run(&mut connection, world, &mut events);
@@ -302,7 +303,7 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
         if ended.is_ok() || !is_reached {
             last = generation;
         }
-        world.record(&mut events);
+        world.record_events(&mut events);
         let reason = match ended {
             Ok(()) => "nothing to send".to_owned(),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,

@@ -26,9 +26,9 @@ use std::process::ExitCode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The number of power losses under load.
-    pub power_losses: u32,
+    pub power_loss_count: u32,
     /// The number of kills under load. If unset, each scenario uses its own default.
-    pub kills: Option<u32>,
+    pub kill_count: Option<u32>,
     /// The seed for all random choices.
     pub seed: u64,
     /// The number of partitions that the load writes to.
@@ -48,8 +48,8 @@ impl Options {
     fn parse(args: impl Iterator<Item = String>) -> Result<Options, TestError> {
         // The defaults used by `cargo xtask test`: enough to find a bug, and short enough for every run.
         let mut options = Options {
-            power_losses: 12,
-            kills: None,
+            power_loss_count: 12,
+            kill_count: None,
             seed: 1,
             partitions: 4,
             queries: 3,
@@ -64,8 +64,8 @@ impl Options {
                 value.parse().map_err(|_| TestError::Failed(format!("{arg} expects a number, not `{value}`")))
             };
             match arg.as_str() {
-                "--power-losses" => options.power_losses = u32::try_from(number()?).unwrap_or(u32::MAX),
-                "--kills" => options.kills = Some(u32::try_from(number()?).unwrap_or(u32::MAX)),
+                "--power-losses" => options.power_loss_count = u32::try_from(number()?).unwrap_or(u32::MAX),
+                "--kills" => options.kill_count = Some(u32::try_from(number()?).unwrap_or(u32::MAX)),
                 "--queries" => options.queries = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--seed" => options.seed = number()?,
                 "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
@@ -118,7 +118,7 @@ mod tests {
         let parse = |line: &str| Options::parse(line.split_whitespace().map(str::to_owned));
         let read = parse("--power-losses 100 --seed 7 kill").expect("sound");
         assert_eq!(
-            (read.power_losses, read.kills, read.seed, read.name_filters),
+            (read.power_loss_count, read.kill_count, read.seed, read.name_filters),
             (100, None, 7, vec!["kill".to_owned()])
         );
         assert!(parse("--power-losses many").is_err());

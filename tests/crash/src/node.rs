@@ -12,7 +12,7 @@ const STATE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The launch configuration of a node.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct LaunchConfig {
     /// The log directories. The first holds the metadata log.
     pub dirs: Vec<PathBuf>,
     /// The file for the node's output, across all restarts.
@@ -22,7 +22,7 @@ pub struct Plan {
     /// The port of the SQL server, if enabled.
     pub sql: Option<u16>,
     /// A wrapper command that runs the node, such as the one that disables syncs.
-    pub wrapper: Vec<PathBuf>,
+    pub wrapper_command: Vec<PathBuf>,
 }
 
 /// A running node.
@@ -35,27 +35,33 @@ pub struct Node {
     pub startup_time: Duration,
 }
 
-impl Plan {
+impl LaunchConfig {
     /// Creates a plan with the given log directories and output file.
-    pub fn new(dirs: &[PathBuf], log: &Path) -> Plan {
-        Plan { dirs: dirs.to_vec(), log: log.to_owned(), settings: Vec::new(), sql: None, wrapper: Vec::new() }
+    pub fn new(dirs: &[PathBuf], log: &Path) -> LaunchConfig {
+        LaunchConfig {
+            dirs: dirs.to_vec(),
+            log: log.to_owned(),
+            settings: Vec::new(),
+            sql: None,
+            wrapper_command: Vec::new(),
+        }
     }
 
     /// Adds a broker config.
-    pub fn with_config(mut self, key: &'static str, value: impl ToString) -> Plan {
+    pub fn with_config(mut self, key: &'static str, value: impl ToString) -> LaunchConfig {
         self.settings.push((key, value.to_string()));
         self
     }
 
     /// Enables the SQL server on `port`.
-    pub fn with_sql_port(self, port: u16) -> Plan {
-        Plan { sql: Some(port), ..self }
+    pub fn with_sql_port(self, port: u16) -> LaunchConfig {
+        LaunchConfig { sql: Some(port), ..self }
     }
 
     /// Starts the node and waits until it is ready.
     pub fn start(&self) -> Result<Node, TestError> {
-        let thalweg = external_tools::thalweg()?;
-        let words = [&self.wrapper[..], &[thalweg]].concat();
+        let thalweg = external_tools::thalweg_binary()?;
+        let words = [&self.wrapper_command[..], &[thalweg]].concat();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).arg("server").args(["--listen", "127.0.0.1:0"]);
         let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect();
@@ -73,10 +79,10 @@ impl Plan {
     }
 
     /// Runs `thalweg storage verify` on every log directory of a stopped node.
-    pub fn verify(&self) -> Result<(), TestError> {
+    pub fn verify_log_dirs(&self) -> Result<(), TestError> {
         for dir in &self.dirs {
             let output = run_unchecked(
-                Command::new(external_tools::thalweg()?).args(["storage", "verify"]).arg(dir),
+                Command::new(external_tools::thalweg_binary()?).args(["storage", "verify"]).arg(dir),
                 CLIENT_DEADLINE,
             )?;
             // Ignore errors in `-stray` and `-delete` directories. The node no longer treats them as logs, so it never
@@ -102,9 +108,9 @@ impl Node {
     }
 
     /// Returns the end of the node's log, including its SIGQUIT state dump, for a stall report.
-    pub fn report(&self) -> String {
+    pub fn stall_report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
-        match self.process.send(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
+        match self.process.send_signal(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
             Ok(()) => format!("node output: {}", tail(&self.process.output_text())),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         }

@@ -1,13 +1,13 @@
 //! A single scripted client, for scenarios with fixed steps instead of random load. It records the same kind of
 //! history.
 
-use crate::load::{Cast, Load, NodeState, TOPIC, read_log};
+use crate::load::{Load, LoadProfile, NodeState, TOPIC, read_log};
 use crate::node::Node;
-use crate::wire::batch::{Producer, build};
+use crate::wire::batch::{ProducerFields, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{TestError, ensure, fail};
-use history_checker::{Acks, Event, ProduceOutcome, Span, Tick, Value};
+use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
 
 /// The maximum number of value bytes after the value's identifier.
 const MAX_PADDING_BYTES: u64 = 60;
@@ -33,15 +33,15 @@ pub struct SentBatch {
 impl Session {
     /// Creates the topic, which must not exist yet, and starts a session.
     pub fn start(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<Session, TestError> {
-        let no_clients = Cast {
+        let no_clients = LoadProfile {
             partitions,
             idempotent: 0,
             non_idempotent_producers: 0,
-            consumers: 0,
+            consumer_count: 0,
             groups: 0,
             topics: false,
             max_padding_bytes: MAX_PADDING_BYTES,
-            ..Cast::default()
+            ..LoadProfile::default()
         };
         let load = Load::start(no_clients, 0)?;
         load.create_topic(&node.address, configs)?;
@@ -63,10 +63,10 @@ impl Session {
 
     /// Resends a batch, like a client that got no response.
     pub fn resend(&mut self, connection: &mut Connection, sent: SentBatch) -> Result<ProduceResult, TestError> {
-        let id = self.id(connection)?;
+        let id = self.ensure_producer_id(connection)?;
         let sequence = i32::try_from(sent.first_counter).unwrap_or(i32::MAX);
-        let first_value = Value { producer: 0, counter: sent.first_counter };
-        let producer = Producer { id: id.0, epoch: id.1, sequence };
+        let first_value = RecordValueId { producer: 0, counter: sent.first_counter };
+        let producer = ProducerFields { id: id.0, epoch: id.1, sequence };
         let batch = build(first_value, sent.count, sent.partition, MAX_PADDING_BYTES, producer);
         let event = |completed, outcome| Event::Produced {
             span: Span { invoked: sent.sent_at, completed },
@@ -87,7 +87,7 @@ impl Session {
         Ok(ProduceResult::Acked(base))
     }
 
-    fn id(&mut self, connection: &mut Connection) -> Result<(i64, i16), TestError> {
+    fn ensure_producer_id(&mut self, connection: &mut Connection) -> Result<(i64, i16), TestError> {
         if let Some(id) = self.id {
             return Ok(id);
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 const INJECTED_MARKER: &str = "(INJECTED)";
 
 /// Returns the sorted IDs of a process's threads whose names start with `name`.
-pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
+pub fn find_thread_ids(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
     let tasks = format!("/proc/{pid}/task");
     let mut found = Vec::new();
     for task in std::fs::read_dir(&tasks).context(&tasks)? {

@@ -30,7 +30,7 @@ pub struct Volume {
 impl Volume {
     /// Creates an ext4 file system of `mib` MiB and mounts it in `dir` with the given options.
     pub fn ext4(dir: &Path, name: &str, mib: u64, options: &str) -> Result<Volume, TestError> {
-        Volume::from_image(image(dir, name), dir, name, mib, options)
+        Volume::from_image(disk_image_path(dir, name), dir, name, mib, options)
     }
 
     /// Like [`Volume::ext4`], with an image that may be larger than its backing storage.
@@ -40,11 +40,11 @@ impl Volume {
         file.set_len(mib << 20).context(image.display())?;
         let mut command = Command::new("mkfs.ext4");
         command.args(["-q", "-F", "-m", "0", "-J", "size=4"]).arg(&image);
-        run(&mut command, CLIENT_DEADLINE).map_err(skip)?;
+        run(&mut command, CLIENT_DEADLINE).map_err(mount_failure_to_skip)?;
         let mount_point = dir.join(name);
         std::fs::create_dir_all(&mount_point).context(mount_point.display())?;
         let volume = Volume { image, mount_options: format!("loop{options}"), mount_point };
-        volume.mount().map_err(skip)?;
+        volume.mount().map_err(mount_failure_to_skip)?;
         Ok(volume)
     }
 
@@ -87,21 +87,21 @@ fn require_root() -> Result<(), TestError> {
 }
 
 /// A size-limited tmpfs.
-pub struct Memory {
+pub struct Tmpfs {
     /// The mount point.
     pub mount_point: PathBuf,
 }
 
-impl Memory {
+impl Tmpfs {
     /// Mounts a tmpfs of `mib` MiB.
-    pub fn new(dir: &Path, name: &str, mib: u64) -> Result<Memory, TestError> {
+    pub fn new(dir: &Path, name: &str, mib: u64) -> Result<Tmpfs, TestError> {
         require_root()?;
         let mount_point = dir.join(name);
         std::fs::create_dir_all(&mount_point).context(mount_point.display())?;
         let size = format!("size={mib}m");
         run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&mount_point), CLIENT_DEADLINE)
-            .map_err(skip)?;
-        Ok(Memory { mount_point })
+            .map_err(mount_failure_to_skip)?;
+        Ok(Tmpfs { mount_point })
     }
 
     /// Changes the size limit.
@@ -111,7 +111,7 @@ impl Memory {
     }
 }
 
-impl Drop for Memory {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
         drop(run(Command::new("umount").arg("-l").arg(&self.mount_point), CLIENT_DEADLINE));
         drop(std::fs::remove_dir(&self.mount_point));
@@ -130,7 +130,7 @@ impl Drop for Volume {
 /// Returns the path for a disk image. Uses `/dev/shm` if available, so that the test neither waits for the machine's
 /// disk nor wears it out. This does not weaken the test, because a simulated power loss discards data in the page cache
 /// and journal of the mounted file system, not in the image.
-fn image(dir: &Path, name: &str) -> PathBuf {
+fn disk_image_path(dir: &Path, name: &str) -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
         return memory.join(format!("crash-{}-{name}.img", std::process::id()));
@@ -139,7 +139,7 @@ fn image(dir: &Path, name: &str) -> PathBuf {
 }
 
 /// Turns a failure to mount into a skip, because it is not the node's fault.
-fn skip(error: TestError) -> TestError {
+fn mount_failure_to_skip(error: TestError) -> TestError {
     match error {
         TestError::Failed(reason) => {
             TestError::Skipped(format!("cannot create and mount a file system on this machine: {reason}"))

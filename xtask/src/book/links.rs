@@ -53,7 +53,7 @@ fn broken_links(site: &Site) -> Vec<String> {
 mod tests {
     use super::{Site, broken_links};
 
-    fn check(link: &str) -> Vec<String> {
+    fn broken_links_for(link: &str) -> Vec<String> {
         broken_links(&Site::from([
             ("a/page.html".to_owned(), format!("<main><h2 id=\"own\"></h2><a href=\"{link}\"></a></main>")),
             ("other.html".to_owned(), "<main><h2 id=\"part\"></h2></main>".to_owned()),
@@ -63,14 +63,14 @@ mod tests {
     #[test]
     fn links_to_existing_pages_and_headings_are_accepted() {
         for link in ["#own", "../other.html", "../other.html#part", "https://example.org/"] {
-            assert_eq!(check(link), Vec::<String>::new());
+            assert_eq!(broken_links_for(link), Vec::<String>::new());
         }
     }
 
     #[test]
     fn links_to_missing_pages_or_headings_are_reported() {
         for link in ["#part", "other.html", "../other.html#own", "../../other.html"] {
-            assert_eq!(check(link), [format!("a/page.html: {link}")]);
+            assert_eq!(broken_links_for(link), [format!("a/page.html: {link}")]);
         }
     }
 }

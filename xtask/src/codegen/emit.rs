@@ -5,7 +5,7 @@ use super::names;
 use std::fmt::Write;
 
 /// Returns the source file for one message.
-pub(super) fn message(message: &Message, all: &[Message]) -> String {
+pub(super) fn emit_message(message: &Message, all: &[Message]) -> String {
     let mut out = String::new();
     let source = match message.kind {
         MessageKind::Request | MessageKind::Response => "rpc",
@@ -22,9 +22,9 @@ pub(super) fn message(message: &Message, all: &[Message]) -> String {
     for s in &message.structs {
         emit_struct(&mut out, message, s);
         emit_default_impl(&mut out, s, message);
-        decode(&mut out, message, s);
-        encode(&mut out, message, s);
-        super::errors::response(&mut out, message, s);
+        emit_decode_impl(&mut out, message, s);
+        emit_encode_impl(&mut out, message, s);
+        super::errors::emit_response_impl(&mut out, message, s);
         if message.struct_borrows(&s.name) {
             into_owned(&mut out, message, s);
         }
@@ -72,7 +72,7 @@ fn emit_imports(message: &Message) -> String {
 }
 
 fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
-    let lifetime = lifetime(message, &message.name, "'_");
+    let lifetime = lifetime_param(message, &message.name, "'_");
     let name = &message.name;
     let flexible = match message.flexible.is_empty() {
         true => "None".to_owned(),
@@ -113,7 +113,7 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
 
 /// Returns the lifetime parameter for a generated struct, such as `<'a>`, if the struct borrows from the decoded
 /// buffer. Otherwise returns an empty string.
-fn lifetime(message: &Message, name: &str, lifetime: &str) -> String {
+fn lifetime_param(message: &Message, name: &str, lifetime: &str) -> String {
     if message.struct_borrows(name) { format!("<{lifetime}>") } else { String::new() }
 }
 
@@ -131,7 +131,7 @@ fn rust_type(message: &Message, kind: &Type, lt: &str) -> String {
         Type::String => format!("Cow<{lt}, str>"),
         Type::Bytes => format!("Cow<{lt}, [u8]>"),
         Type::Records => format!("Records<{lt}>"),
-        Type::Struct(name) => format!("{name}{}", lifetime(message, name, lt)),
+        Type::Struct(name) => format!("{name}{}", lifetime_param(message, name, lt)),
         Type::Array(element) => format!("Vec<{}>", rust_type(message, element, lt)),
     }
 }
@@ -143,16 +143,21 @@ fn field_type(message: &Message, field: &Field) -> String {
 
 fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
     let derive = if default_values(s).is_some() { "" } else { ", Default" };
-    let lifetime = lifetime(message, &s.name, "'a");
+    let lifetime = lifetime_param(message, &s.name, "'a");
     let _ = writeln!(out, "#[derive(Clone, Debug, PartialEq{derive})]\npub struct {}{lifetime} {{", s.name);
     for field in &s.fields {
         let present = s.versions.intersect(message.versions);
         let version_note = if field.versions.covers(present) {
             String::new()
         } else {
-            format!("/// Present in versions {}.\n", range(field.versions))
+            format!("/// Present in versions {}.\n", describe_versions(field.versions))
         };
-        let _ = writeln!(out, "{version_note}pub {}: {},", names::field(&field.name), field_type(message, field));
+        let _ = writeln!(
+            out,
+            "{version_note}pub {}: {},",
+            names::field_identifier(&field.name),
+            field_type(message, field)
+        );
     }
     if !message.flexible.is_empty() {
         let _ = writeln!(out, "pub unknown_tags: UnknownTags,");
@@ -160,7 +165,7 @@ fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
     let _ = writeln!(out, "}}\n");
 }
 
-fn range(versions: Versions) -> String {
+fn describe_versions(versions: Versions) -> String {
     match versions {
         Versions { low, high: Versions::OPEN } => format!("{low} and newer"),
         Versions { low, high } if low == high => low.to_string(),
@@ -207,11 +212,11 @@ fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
         out,
         "impl Default for {}{} {{\nfn default() -> Self {{\nSelf {{",
         s.name,
-        lifetime(message, &s.name, "'_")
+        lifetime_param(message, &s.name, "'_")
     );
     for (field, value) in s.fields.iter().zip(values) {
         let value = value.unwrap_or_else(|| "Default::default()".into());
-        let _ = writeln!(out, "{}: {value},", names::field(&field.name));
+        let _ = writeln!(out, "{}: {value},", names::field_identifier(&field.name));
     }
     if !message.flexible.is_empty() {
         let _ = writeln!(out, "unknown_tags: UnknownTags::default(),");
@@ -265,7 +270,7 @@ fn uses_version(body: &str) -> bool {
 
 /// Generates a struct's `Decode` implementation. The generated functions are `#[inline]`, so that each is only compiled
 /// in the crates that call it. This saves build time, because no crate uses all messages.
-fn decode(out: &mut String, message: &Message, s: &Struct) {
+fn emit_decode_impl(out: &mut String, message: &Message, s: &Struct) {
     let mut body = String::new();
     let known = s.versions.intersect(message.versions);
     for field in &s.fields {
@@ -274,7 +279,7 @@ fn decode(out: &mut String, message: &Message, s: &Struct) {
             _ => field.versions,
         };
         let read = read_value(message, field, known, FieldSection::Regular);
-        let assign = format!("value.{} = {read};", names::field(&field.name));
+        let assign = format!("value.{} = {read};", names::field_identifier(&field.name));
         match version_condition(plain, known) {
             None => body.push_str(&assign),
             Some(when) => {
@@ -297,7 +302,7 @@ fn decode(out: &mut String, message: &Message, s: &Struct) {
     } else {
         ""
     };
-    let lifetime = lifetime(message, &s.name, "'a");
+    let lifetime = lifetime_param(message, &s.name, "'a");
     let flexible = emit_flexible_binding(message, &body);
     let version = if uses_version(&body) || !flexible.is_empty() || !check.is_empty() { "version" } else { "_version" };
     let _ = writeln!(
@@ -321,7 +326,7 @@ fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
         let guard = version_condition(versions, known.intersect(message.flexible))
             .map_or(String::new(), |when| format!(" if {when}"));
         let read = read_value(message, field, known, FieldSection::Tagged);
-        let _ = writeln!(arms, "{tag}{guard} => value.{} = {read},", names::field(&field.name));
+        let _ = writeln!(arms, "{tag}{guard} => value.{} = {read},", names::field_identifier(&field.name));
     }
     if arms.is_empty() {
         return "reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;".into();
@@ -353,7 +358,9 @@ fn read_value(message: &Message, field: &Field, known: Versions, section: FieldS
     let strict = strict_read(message, &field.kind, compact, reader);
     if !field.is_option() {
         return match &field.kind {
-            Type::Records if field.nullable.is_empty() => format!("Records::Bytes({reader}.bytes({compact})?)"),
+            Type::Records if field.nullable_versions.is_empty() => {
+                format!("Records::Bytes({reader}.bytes({compact})?)")
+            }
             Type::Records => format!("{reader}.nullable_bytes({compact})?.map_or(Records::Null, Records::Bytes)"),
             _ => strict,
         };
@@ -370,7 +377,7 @@ fn read_value(message: &Message, field: &Field, known: Versions, section: FieldS
         },
         other => unreachable!("{}: {other:?} cannot be nullable", field.name),
     };
-    match version_condition(field.nullable, version) {
+    match version_condition(field.nullable_versions, version) {
         None => nullable,
         Some(when) => format!("if {when} {{ {nullable} }} else {{ Some({strict}) }}"),
     }
@@ -402,11 +409,11 @@ fn element_read(message: &Message, element: &Type, compact: &str) -> String {
     read.strip_suffix('?').map_or_else(|| format!("Ok({read})"), str::to_owned)
 }
 
-fn encode(out: &mut String, message: &Message, s: &Struct) {
+fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
     let mut body = String::new();
     let known = s.versions.intersect(message.versions);
     for field in &s.fields {
-        let path = format!("self.{}", names::field(&field.name));
+        let path = format!("self.{}", names::field_identifier(&field.name));
         let absent = emit_unsupported_check(message, s, field, known, &path);
         let write = match field.tag {
             Some((_, tagged)) if tagged.covers(field.versions.intersect(known)) => String::new(),
@@ -454,7 +461,7 @@ fn encode(out: &mut String, message: &Message, s: &Struct) {
             }}
         }}\n",
         s.name,
-        lifetime(message, &s.name, "'_")
+        lifetime_param(message, &s.name, "'_")
     );
 }
 
@@ -525,7 +532,7 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
             let _ = writeln!(writes, "sink.unknown_tags_in(&self.unknown_tags, {passed}..{tag})?;");
             passed = *tag;
         }
-        let path = format!("self.{}", names::field(&field.name));
+        let path = format!("self.{}", names::field_identifier(&field.name));
         let when = version_condition(*versions, served).map_or(String::new(), |when| format!("{when} && "));
         let is_set = non_default_condition(field, &path);
         let _ = writeln!(counts, "+ u32::from({when}{is_set})");
@@ -563,7 +570,7 @@ fn write_value(
     section: FieldSection,
 ) -> String {
     let compact = compact_flag_expr(message, field);
-    let path = &format!("self.{}", names::field(&field.name));
+    let path = &format!("self.{}", names::field_identifier(&field.name));
     if field.name == "ThrottleTimeMs" {
         return format!("{sink}.throttle_time_ms({path});");
     }
@@ -572,7 +579,7 @@ fn write_value(
     }
     let version = field.versions.intersect(known);
     let named = full_name(message, s, field);
-    let null_check = match version_condition(field.nullable, version) {
+    let null_check = match version_condition(field.nullable_versions, version) {
         None => String::new(),
         Some(when) => format!(
             "if !({when}) && {path}.is_none() {{ return Err(EncodeError::NotNullable {{ field: \"{named}\", version }}); }}\n"
@@ -591,7 +598,7 @@ fn write_value(
                 FieldSection::Regular => ("i8(-1)", "i8(1)"),
                 FieldSection::Tagged => ("uvarint(0)", "uvarint(1)"),
             };
-            let some = match version_condition(field.nullable, version) {
+            let some = match version_condition(field.nullable_versions, version) {
                 None => format!("{sink}.{present};"),
                 Some(when) => format!("if {when} {{ {sink}.{present}; }}"),
             };
@@ -635,14 +642,14 @@ fn emit_write_value(kind: &Type, compact: &str, path: &str, sink: &str, by_ref: 
 fn into_owned(out: &mut String, message: &Message, s: &Struct) {
     let mut fields = String::new();
     for field in &s.fields {
-        let name = names::field(&field.name);
+        let name = names::field_identifier(&field.name);
         let path = format!("self.{name}");
         let value = if !message.borrows(&field.kind) {
             path
         } else if field.is_option() {
-            format!("{path}.map(|value| {})", owned(message, &field.kind, "value"))
+            format!("{path}.map(|value| {})", into_owned_expr(message, &field.kind, "value"))
         } else {
-            owned(message, &field.kind, &path)
+            into_owned_expr(message, &field.kind, &path)
         };
         let _ = writeln!(fields, "{name}: {value},");
     }
@@ -663,11 +670,11 @@ fn into_owned(out: &mut String, message: &Message, s: &Struct) {
     );
 }
 
-fn owned(message: &Message, kind: &Type, path: &str) -> String {
+fn into_owned_expr(message: &Message, kind: &Type, path: &str) -> String {
     match kind {
         Type::String | Type::Bytes => format!("Cow::Owned({path}.into_owned())"),
         Type::Array(element) if message.borrows(element) => {
-            format!("{path}.into_iter().map(|element| {}).collect()", owned(message, element, "element"))
+            format!("{path}.into_iter().map(|element| {}).collect()", into_owned_expr(message, element, "element"))
         }
         Type::Array(_) => path.to_owned(),
         _ => format!("{path}.into_owned()"),

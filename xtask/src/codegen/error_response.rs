@@ -1,16 +1,16 @@
 //! Generates the code that builds an error response for a whole request. If the response has a top-level error field,
 //! the error goes there. Otherwise it is repeated for each resource, such as a topic or partition, that the request
-//! names. Request and response elements are matched by their identifying fields; see [`NAMES`].
+//! names. Request and response elements are matched by their identifying fields; see [`RESOURCE_ID_FIELD_NAMES`].
 
 use super::emit::version_condition;
-use super::errors::{has_error_code, inner, is_code};
+use super::errors::{has_error_code, inner_struct_name, is_code};
 use super::model::{Field, Message, Struct, Type, Versions};
 use super::names;
 use std::fmt::Write;
 
 /// The names of the fields that identify a resource, such as a topic or partition. Each row lists the names that
 /// different requests and responses use for the same identifier.
-const NAMES: &[&[&str]] = &[
+const RESOURCE_ID_FIELD_NAMES: &[&[&str]] = &[
     &["Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "PartitionId", "Index"],
     &["Name", "Topic", "TopicName", "TopicNames", "User"],
     &["TopicId"],
@@ -40,12 +40,12 @@ const FORGOTTEN_TOPICS_FIELD: &str = "ForgottenTopicsData";
 
 /// Generates `FromApiError` for a response that has a top-level error code in every version.
 pub(super) fn emit_top_level_error_impl(out: &mut String, response: &Message) {
-    let top = response.find(&response.name);
+    let top = response.find_struct(&response.name);
     if !has_top_level_error(response) {
         return;
     }
     let lifetime = if response.struct_borrows(&top.name) { "<'_>" } else { "" };
-    let set = assigned(error(top, response.versions));
+    let set = emit_field_assignments(error_field_values(top, response.versions));
     let _ = writeln!(
         out,
         "impl crate::wire::FromApiError for {}{lifetime} {{
@@ -59,24 +59,24 @@ pub(super) fn emit_top_level_error_impl(out: &mut String, response: &Message) {
 }
 
 fn has_top_level_error(response: &Message) -> bool {
-    let code = response.find(&response.name).fields.iter().find(|field| is_code(field));
+    let code = response.find_struct(&response.name).fields.iter().find(|field| is_code(field));
     code.is_some_and(|code| version_condition(code.versions, response.versions).is_none())
 }
 
-fn assigned(fields: Vec<(String, String)>) -> String {
+fn emit_field_assignments(fields: Vec<(String, String)>) -> String {
     fields.into_iter().map(|(name, value)| format!("response.{name} = {value};\n")).collect()
 }
 
 /// Generates `Request::error_response` for one request.
 pub(super) fn emit_error_response_method(request: &Message, response: &Message) -> String {
     let module = names::to_snake_case(&response.name);
-    let top = response.find(&response.name);
+    let top = response.find_struct(&response.name);
     let body = if has_top_level_error(response) {
         "crate::wire::FromApiError::from_error(error)".to_owned()
     } else {
         let emitter = ErrorResponseEmitter { request, response, module: &module };
-        let assignments = assigned(emitter.error_arrays(top, request.find(&request.name), "self"));
-        let set = assigned(error(top, response.versions));
+        let assignments = emit_field_assignments(emitter.error_arrays(top, request.find_struct(&request.name), "self"));
+        let set = emit_field_assignments(error_field_values(top, response.versions));
         let top_level = top.fields.iter().find(|field| is_code(field));
         let top_level = match top_level.and_then(|code| version_condition(code.versions, response.versions)) {
             None => String::new(),
@@ -94,15 +94,16 @@ pub(super) fn emit_error_response_method(request: &Message, response: &Message) 
 }
 
 /// Returns the fields of a struct that carry the error, with their values.
-fn error(s: &Struct, known: Versions) -> Vec<(String, String)> {
+fn error_field_values(s: &Struct, known: Versions) -> Vec<(String, String)> {
     let known = known.intersect(s.versions);
     let code = s.fields.iter().filter(|field| is_code(field));
-    let mut fields: Vec<_> = code.map(|field| (names::field(&field.name), "error.code.code()".to_owned())).collect();
+    let mut fields: Vec<_> =
+        code.map(|field| (names::field_identifier(&field.name), "error.code.code()".to_owned())).collect();
     if fields.is_empty() {
         return fields;
     }
     let nowhere = s.fields.iter().filter(|field| MINUS_ONE_FIELDS.contains(&&*field.name) && field.default.is_none());
-    fields.extend(nowhere.map(|field| (names::field(&field.name), "-1".to_owned())));
+    fields.extend(nowhere.map(|field| (names::field_identifier(&field.name), "-1".to_owned())));
     if let Some(message) = s.fields.iter().find(|field| field.name == "ErrorMessage") {
         let text = "error.message.clone()";
         let value = match version_condition(message.versions, known).filter(|_| !message.ignorable) {
@@ -110,7 +111,7 @@ fn error(s: &Struct, known: Versions) -> Vec<(String, String)> {
             None if message.is_option() => format!("Some({text})"),
             None => text.to_owned(),
         };
-        fields.push((names::field(&message.name), value));
+        fields.push((names::field_identifier(&message.name), value));
     }
     fields
 }
@@ -126,26 +127,26 @@ impl ErrorResponseEmitter<'_> {
     /// array gets one element for each resource that the request struct names.
     fn error_arrays(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
-            let element = inner(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
+            let element = inner_struct_name(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
             if !has_error_code(self.response, element) {
                 return None;
             }
-            let value = self.array(self.response.find(element), requested, path)?;
+            let value = self.array_expr(self.response.find_struct(element), requested, path)?;
             let value = if field.is_option() { format!("Some({value})") } else { value };
-            Some((names::field(&field.name), value))
+            Some((names::field_identifier(&field.name), value))
         });
         arrays.collect()
     }
 
     /// Returns the code for an array with one `element` for each resource that the request struct `requested` names, or
     /// `None` if that struct names no such resources.
-    fn array(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
+    fn array_expr(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
         let arrays = || requested.fields.iter().filter(|field| field.name != FORGOTTEN_TOPICS_FIELD);
-        let mut sources: Vec<_> = arrays().filter_map(|source| self.items(element, source, path)).collect();
+        let mut sources: Vec<_> = arrays().filter_map(|source| self.items_iter_expr(element, source, path)).collect();
         if sources.is_empty() {
             // No top-level array of the request names these resources, so search the nested arrays. For example, a
             // request may list topics inside each log directory.
-            sources = arrays().filter_map(|source| self.nested_items(element, source, path)).collect();
+            sources = arrays().filter_map(|source| self.nested_items_iter_expr(element, source, path)).collect();
         }
         let (first, more) = sources.split_first()?;
         let more: String = more.iter().map(|items| format!(".chain({items})")).collect();
@@ -154,28 +155,36 @@ impl ErrorResponseEmitter<'_> {
 
     /// Returns an iterator with one response element for each element of `source`, or `None` if `source` names a
     /// different kind of resource.
-    fn items(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
+    fn items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
         let Type::Array(kind) = &source.kind else { return None };
         let value = match &**kind {
-            Type::Struct(name) => self.element(element, self.request.find(name))?,
+            Type::Struct(name) => self.element_expr(element, self.request.find_struct(name))?,
             _ => {
                 let named = element.fields.iter().find(|field| is_same_identifier(field, source))?;
-                self.struct_literal(element, vec![(names::field(&named.name), conversion_expr(named, "asked", false))])
+                self.struct_literal(
+                    element,
+                    vec![(names::field_identifier(&named.name), conversion_expr(named, "asked", false))],
+                )
             }
         };
         let binding = if value.contains("asked") { "asked" } else { "_" };
         Some(format!("{}.map(|{binding}| {value})", iter_expr(source, path)))
     }
 
-    fn nested_items(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
+    fn nested_items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
         let Type::Array(kind) = &source.kind else { return None };
         let Type::Struct(name) = &**kind else { return None };
-        let below = self.request.find(name).fields.iter().find_map(|field| self.items(element, field, "asked"))?;
+        let below = self
+            .request
+            .find_struct(name)
+            .fields
+            .iter()
+            .find_map(|field| self.items_iter_expr(element, field, "asked"))?;
         Some(format!("{}.flat_map(|asked| {below})", iter_expr(source, path)))
     }
 
     /// Returns the response element for one request element, or `None` if they name different kinds of resources.
-    fn element(&self, element: &Struct, requested: &Struct) -> Option<String> {
+    fn element_expr(&self, element: &Struct, requested: &Struct) -> Option<String> {
         let names_of = |field: &&Field| !is_code(field) && field.name != "ErrorMessage";
         let is_plain = |field: &&Field| !matches!(field.kind, Type::Array(_) | Type::Struct(_));
         let pairs = element
@@ -185,8 +194,8 @@ impl ErrorResponseEmitter<'_> {
         let mut fields: Vec<_> = pairs
             .filter(|(_, source)| !matches!(source.kind, Type::Array(_)))
             .map(|(field, source)| {
-                let path = format!("asked.{}", names::field(&source.name));
-                (names::field(&field.name), conversion_expr(field, &path, source.is_option()))
+                let path = format!("asked.{}", names::field_identifier(&source.name));
+                (names::field_identifier(&field.name), conversion_expr(field, &path, source.is_option()))
             })
             .collect();
         if fields.is_empty() && element.fields.iter().filter(names_of).any(|field| is_plain(&field)) {
@@ -202,14 +211,17 @@ impl ErrorResponseEmitter<'_> {
     /// Copies compound identifiers, such as the user and client of a quota entity.
     fn nested_identifiers(&self, element: &Struct, requested: &Struct) -> Vec<(String, String)> {
         let arrays = element.fields.iter().filter_map(|field| {
-            let to = self.response.find(inner(&field.kind)?);
+            let to = self.response.find_struct(inner_struct_name(&field.kind)?);
             let source = requested.fields.iter().find(|source| source.name == field.name)?;
-            let from = self.request.find(inner(&source.kind)?);
+            let from = self.request.find_struct(inner_struct_name(&source.kind)?);
             let all_named =
                 to.fields.iter().all(|field| from.fields.iter().any(|source| is_same_identifier(field, source)));
-            let value = self.element(to, from).filter(|_| all_named)?;
-            let name = names::field(&field.name);
-            Some((name, format!("asked.{}.iter().map(|asked| {value}).collect()", names::field(&source.name))))
+            let value = self.element_expr(to, from).filter(|_| all_named)?;
+            let name = names::field_identifier(&field.name);
+            Some((
+                name,
+                format!("asked.{}.iter().map(|asked| {value}).collect()", names::field_identifier(&source.name)),
+            ))
         });
         arrays.collect()
     }
@@ -217,7 +229,7 @@ impl ErrorResponseEmitter<'_> {
     /// Returns the code for a literal of struct `s`. It sets the given `fields` and, if the struct has error fields,
     /// the error. All other fields get their defaults.
     fn struct_literal(&self, s: &Struct, mut fields: Vec<(String, String)>) -> String {
-        fields.extend(error(s, self.response.versions));
+        fields.extend(error_field_values(s, self.response.versions));
         let all = s.fields.len() + usize::from(!self.response.flexible.is_empty());
         let rest = if fields.len() < all { "..Default::default()" } else { "" };
         let fields: String = fields.into_iter().map(|(name, value)| format!("{name}: {value}, ")).collect();
@@ -227,7 +239,7 @@ impl ErrorResponseEmitter<'_> {
 
 fn iter_expr(source: &Field, path: &str) -> String {
     let flat = if source.is_option() { ".flatten()" } else { "" };
-    format!("{path}.{}.iter(){flat}", names::field(&source.name))
+    format!("{path}.{}.iter(){flat}", names::field_identifier(&source.name))
 }
 
 /// Returns whether a response field identifies the same thing as a request field.
@@ -237,7 +249,9 @@ fn is_same_identifier(field: &Field, source: &Field) -> bool {
         other => other,
     };
     *plain == field.kind
-        && NAMES.iter().any(|names| [&field.name, &source.name].iter().all(|n| names.contains(&n.as_str())))
+        && RESOURCE_ID_FIELD_NAMES
+            .iter()
+            .any(|names| [&field.name, &source.name].iter().all(|n| names.contains(&n.as_str())))
 }
 
 /// Returns an expression that converts the value at `path` to the type of `field`.

@@ -5,7 +5,7 @@ use super::names;
 use std::fmt::Write;
 
 /// Generates a response's `Response` implementation, or the helper method that it needs on a nested struct.
-pub(super) fn response(out: &mut String, message: &Message, s: &Struct) {
+pub(super) fn emit_response_impl(out: &mut String, message: &Message, s: &Struct) {
     if message.kind != MessageKind::Response {
         return;
     }
@@ -37,27 +37,27 @@ pub(super) fn is_code(field: &Field) -> bool {
 /// Returns whether a struct has an error code, directly or in a nested struct.
 pub(super) fn has_error_code(message: &Message, name: &str) -> bool {
     message
-        .find(name)
+        .find_struct(name)
         .fields
         .iter()
-        .any(|field| is_code(field) || inner(&field.kind).is_some_and(|name| has_error_code(message, name)))
+        .any(|field| is_code(field) || inner_struct_name(&field.kind).is_some_and(|name| has_error_code(message, name)))
 }
 
 /// Returns the struct name of a field's type or of its array elements.
-pub(super) fn inner(kind: &Type) -> Option<&str> {
+pub(super) fn inner_struct_name(kind: &Type) -> Option<&str> {
     match kind {
         Type::Struct(name) => Some(name),
-        Type::Array(element) => inner(element),
+        Type::Array(element) => inner_struct_name(element),
         _ => None,
     }
 }
 
 fn error_check_expr(message: &Message, field: &Field) -> Option<String> {
-    let name = names::field(&field.name);
+    let name = names::field_identifier(&field.name);
     if is_code(field) {
         return Some(format!("is(self.{name})"));
     }
-    inner(&field.kind).filter(|name| has_error_code(message, name))?;
+    inner_struct_name(&field.kind).filter(|name| has_error_code(message, name))?;
     let is_array = matches!(field.kind, Type::Array(_));
     Some(match (is_array, field.is_option()) {
         (true, true) => format!("self.{name}.iter().flatten().any(|value| value.has_error_matching(is))"),

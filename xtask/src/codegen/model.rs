@@ -48,7 +48,7 @@ pub(super) struct Field {
     pub(super) name: String,
     pub(super) kind: Type,
     pub(super) versions: Versions,
-    pub(super) nullable: Versions,
+    pub(super) nullable_versions: Versions,
     /// Tag and the versions in which the field is tagged.
     pub(super) tag: Option<(u32, Versions)>,
     pub(super) default: Option<String>,
@@ -59,7 +59,7 @@ pub(super) struct Field {
 impl Field {
     /// Returns whether the field is generated as an `Option`, because it is nullable in some version.
     pub(super) fn is_option(&self) -> bool {
-        !self.nullable.is_empty() && self.kind != Type::Records
+        !self.nullable_versions.is_empty() && self.kind != Type::Records
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    pub(super) fn find(&self, name: &str) -> &Struct {
+    pub(super) fn find_struct(&self, name: &str) -> &Struct {
         self.structs.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
     }
 
@@ -109,7 +109,7 @@ impl Message {
     pub(super) fn borrows(&self, kind: &Type) -> bool {
         match kind {
             Type::String | Type::Bytes | Type::Records => true,
-            Type::Struct(name) => self.find(name).fields.iter().any(|field| self.borrows(&field.kind)),
+            Type::Struct(name) => self.find_struct(name).fields.iter().any(|field| self.borrows(&field.kind)),
             Type::Array(element) => self.borrows(element),
             _ => false,
         }

@@ -19,7 +19,7 @@ pub(super) fn to_snake_case(name: &str) -> String {
 }
 
 /// Returns a field's Rust name. A keyword gets a trailing underscore.
-pub(super) fn field(name: &str) -> String {
+pub(super) fn field_identifier(name: &str) -> String {
     let snake = to_snake_case(name);
     match snake.as_str() {
         "type" | "match" | "final" | "where" | "use" | "ref" | "in" | "loop" | "move" => format!("{snake}_"),

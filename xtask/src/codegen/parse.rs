@@ -29,7 +29,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
             parse_shared_struct(message, &words)
         } else {
             let (owner, _) = *open.last().ok_or_else(|| parse_error("bad indentation".into()))?;
-            field(message, owner, &words)
+            parse_field(message, owner, &words)
         };
         if let Some(index) = opened.map_err(parse_error)? {
             open.push((index, indent + 2));
@@ -79,8 +79,8 @@ fn parse_header(line: &str) -> Result<Message, String> {
                 message.served_by_controller = listeners.split(',').any(|listener| listener == "controller");
             }
             "fx-" => {}
-            _ if word.starts_with("fx") => message.flexible = versions(&word[2..])?,
-            _ if word.starts_with('v') => message.versions = versions(&word[1..])?,
+            _ if word.starts_with("fx") => message.flexible = parse_versions(&word[2..])?,
+            _ if word.starts_with('v') => message.versions = parse_versions(&word[1..])?,
             _ => message.key = Some(word.parse().map_err(|_| format!("unrecognized word `{word}`"))?),
         }
     }
@@ -91,7 +91,7 @@ fn parse_header(line: &str) -> Result<Message, String> {
     Ok(message)
 }
 
-fn versions(text: &str) -> Result<Versions, String> {
+fn parse_versions(text: &str) -> Result<Versions, String> {
     let number = |text: &str| text.parse::<i16>().map_err(|_| format!("`{text}` is not a version"));
     if let Some(low) = text.strip_suffix('+') {
         return Ok(Versions { low: number(low)?, high: Versions::OPEN });
@@ -110,18 +110,18 @@ fn parse_shared_struct(message: &mut Message, words: &[&str]) -> Result<Option<u
         message.structs.push(Struct { name: (*name).to_owned(), versions: Versions::EMPTY, fields: vec![] });
         message.structs.len() - 1
     });
-    message.structs[index].versions = versions(range)?;
+    message.structs[index].versions = parse_versions(range)?;
     Ok(Some(index))
 }
 
-fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<usize>, String> {
+fn parse_field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<usize>, String> {
     let [name, kind, range, flags @ ..] = words else { return Err("a field needs a name, a type and versions".into()) };
     let kind = parse_type(kind);
     let mut field = Field {
         name: (*name).to_owned(),
         kind,
-        versions: versions(range)?,
-        nullable: Versions::EMPTY,
+        versions: parse_versions(range)?,
+        nullable_versions: Versions::EMPTY,
         tag: None,
         default: None,
         ignorable: false,
@@ -130,13 +130,13 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
     for flag in flags {
         match flag.split_at(1) {
             ("!", "") => field.ignorable = true,
-            ("?", range) => field.nullable = versions(range)?,
+            ("?", range) => field.nullable_versions = parse_versions(range)?,
             ("=", value) => field.default = Some(value.to_owned()),
             (":", _) => {}
             ("#", tag) => {
                 let (tag, range) = tag.split_once('@').ok_or("a tag needs @versions")?;
                 let number = tag.parse().map_err(|_| format!("`{tag}` is not a tag"))?;
-                field.tag = Some((number, versions(range)?));
+                field.tag = Some((number, parse_versions(range)?));
             }
             _ if *flag == "key" => {}
             _ if *flag == "fxnone" => field.never_compact = true,

@@ -26,7 +26,7 @@ fn requests(messages: &[Message]) -> Vec<&Message> {
     requests
 }
 
-fn api(message: &Message) -> &str {
+fn api_name(message: &Message) -> &str {
     message.name.trim_end_matches("Request")
 }
 
@@ -36,15 +36,15 @@ pub(super) fn api_keys(messages: &[Message]) -> String {
     let mut out = format!("//! The API table of Kafka 4.4; {GENERATED_NOTICE}\n\nuse std::ops::RangeInclusive;\n\n");
     out.push_str("/// An API of the Kafka protocol.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]\n#[repr(i16)]\npub enum ApiKey {\n");
     for request in &requests {
-        let _ = writeln!(out, "/// {}.\n{} = {},", api(request), api(request), request.key.unwrap_or(-1));
+        let _ = writeln!(out, "/// {}.\n{} = {},", api_name(request), api_name(request), request.key.unwrap_or(-1));
     }
     out.push_str("}\n\nimpl ApiKey {\n/// All APIs, ordered by API key.\npub const ALL: &'static [ApiKey] = &[\n");
     for request in &requests {
-        let _ = writeln!(out, "ApiKey::{},", api(request));
+        let _ = writeln!(out, "ApiKey::{},", api_name(request));
     }
     out.push_str("];\n\n/// Returns the API with this key, or `None` if Kafka 4.4 does not define it.\n#[must_use]\npub const fn from_code(code: i16) -> Option<ApiKey> {\nmatch code {\n");
     for request in &requests {
-        let _ = writeln!(out, "{} => Some(ApiKey::{}),", request.key.unwrap_or(-1), api(request));
+        let _ = writeln!(out, "{} => Some(ApiKey::{}),", request.key.unwrap_or(-1), api_name(request));
     }
     out.push_str("_ => None,\n}\n}\n\n/// Returns the numeric API key used on the wire.\n#[must_use]\npub const fn code(self) -> i16 { self as i16 }\n\n");
     out.push_str(
@@ -56,7 +56,7 @@ pub(super) fn api_keys(messages: &[Message]) -> String {
         let _ = writeln!(
             out,
             "ApiKey::{0} => Row {{ name: \"{0}\", low: {1}, high: {high}, flexible: {flexible}, broker: {2}, controller: {3}, forwardable: {4}, cluster_action: {5} }},",
-            api(request),
+            api_name(request),
             request.versions.low,
             request.served_by_broker,
             request.served_by_controller,
@@ -65,11 +65,11 @@ pub(super) fn api_keys(messages: &[Message]) -> String {
         );
     }
     out.push_str("}\n}\n");
-    out.push_str(API_METHODS);
+    out.push_str(API_METHODS_SOURCE);
     out
 }
 
-const API_METHODS: &str = r#"
+const API_METHODS_SOURCE: &str = r#"
     /// Returns Kafka's name for the API, such as `Fetch`.
     #[must_use]
     pub const fn name(self) -> &'static str { self.row().name }
@@ -241,7 +241,7 @@ pub(super) fn metadata_records(messages: &[Message]) -> String {
 /// cover all messages.
 ///
 /// The table is a static, because a constant would be recompiled by each crate that uses it.
-pub(super) fn codecs(messages: &[Message]) -> String {
+pub(super) fn emit_codec_table(messages: &[Message]) -> String {
     let mut out =
         format!("//! One entry per message, so that tests and fuzz targets cover all of them; {GENERATED_NOTICE}\n\n");
     out.push_str("use super::Codec;\n\n/// All messages, in schema order.\npub static CODECS: &[Codec] = &[\n");

@@ -8,14 +8,14 @@ use std::path::Path;
 const SOURCE_DIR: &str = "packaging/debian";
 /// The file mode of executables and maintainer scripts. No other file is executable.
 const EXECUTABLE_MODE: u32 = 0o755;
-const FILE: u32 = 0o644;
+const REGULAR_FILE_MODE: u32 = 0o644;
 
 /// The package's files: source, destination and mode.
 const FILES: [(&str, &str, u32); 4] = [
-    ("packaging/debian/server.properties", "etc/thalweg/server.properties", FILE),
-    ("packaging/debian/thalweg.service", "usr/lib/systemd/system/thalweg.service", FILE),
-    ("packaging/debian/copyright", "usr/share/doc/thalweg/copyright", FILE),
-    ("CHANGELOG.md", "usr/share/doc/thalweg/CHANGELOG.md", FILE),
+    ("packaging/debian/server.properties", "etc/thalweg/server.properties", REGULAR_FILE_MODE),
+    ("packaging/debian/thalweg.service", "usr/lib/systemd/system/thalweg.service", REGULAR_FILE_MODE),
+    ("packaging/debian/copyright", "usr/share/doc/thalweg/copyright", REGULAR_FILE_MODE),
+    ("CHANGELOG.md", "usr/share/doc/thalweg/CHANGELOG.md", REGULAR_FILE_MODE),
 ];
 const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// The guide's source directory and its install location. The package includes the guide for machines without internet
@@ -31,7 +31,7 @@ pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &Buil
         install_file(&root.join(from), &tree.join(to), mode)?;
     }
     for name in LICENSE_FILES {
-        install_file(&built.dir.join(name), &tree.join(DOC_DIR).join(name), FILE)?;
+        install_file(&built.dir.join(name), &tree.join(DOC_DIR).join(name), REGULAR_FILE_MODE)?;
     }
     install_dir(&root.join(GUIDE_PATHS.0), &tree.join(GUIDE_PATHS.1))?;
     let installed =
@@ -59,7 +59,7 @@ fn install_dir(from: &Path, to: &Path) -> Result<(), String> {
     for entry in std::fs::read_dir(from).map_err(path_error(from))? {
         let entry = entry.map_err(path_error(from))?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if from.is_dir() { install_dir(&from, &to) } else { install_file(&from, &to, FILE) }?;
+        if from.is_dir() { install_dir(&from, &to) } else { install_file(&from, &to, REGULAR_FILE_MODE) }?;
     }
     Ok(())
 }

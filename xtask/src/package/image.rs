@@ -2,7 +2,7 @@
 //! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
 //! Dockerfile.
 
-use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, path_error, sha256, tar};
+use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, create_tar_archive, path_error, sha256};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -10,19 +10,19 @@ use std::path::{Path, PathBuf};
 
 const DOCKERFILE: &str = "packaging/container/Dockerfile";
 /// The data directory, which is owned by the Dockerfile's user.
-const DATA: &str = "var/lib/thalweg";
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const DATA_DIR: &str = "var/lib/thalweg";
+const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
 pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[BuiltExecutables]) -> Result<(), String> {
     let dockerfile = root.join(DOCKERFILE);
-    let config = config(&std::fs::read_to_string(&dockerfile).map_err(path_error(&dockerfile))?)?;
+    let config = config_from_dockerfile(&std::fs::read_to_string(&dockerfile).map_err(path_error(&dockerfile))?)?;
     let layout = OciLayout { root, dir: out.join("oci") };
     std::fs::create_dir_all(layout.blobs_dir()).map_err(path_error(&layout.dir))?;
     let mut manifests = Vec::new();
     for built in all {
         let tree = out.join("image").join(built.architecture);
-        for dir in [tree.join("usr/bin"), tree.join(DOC_DIR), tree.join(DATA)] {
+        for dir in [tree.join("usr/bin"), tree.join(DOC_DIR), tree.join(DATA_DIR)] {
             std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
         }
         for name in EXECUTABLES {
@@ -32,13 +32,13 @@ pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[Bui
             std::fs::copy(built.dir.join(name), tree.join(DOC_DIR).join(name)).map_err(path_error(&tree))?;
         }
         let layer = layout.build_layer(&tree, &config, release)?;
-        manifests.push(layout.manifest(built, &config, &layer, release)?);
+        manifests.push(layout.write_manifest(built, &config, &layer, release)?);
     }
     let index =
         json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
     layout.write("index.json", &index)?;
     layout.write("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
-    tar(root, &layout.dir, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
+    create_tar_archive(root, &layout.dir, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
 }
 
 struct OciLayout<'a> {
@@ -80,7 +80,7 @@ impl OciLayout<'_> {
     fn build_layer(&self, tree: &Path, config: &Value, release: &Release) -> Result<Layer, String> {
         let user = config["User"].as_str().and_then(|user| user.split(':').next()).unwrap_or("0");
         let (rest, layer) = (self.dir.join("data.tar"), self.dir.join("layer.tar"));
-        let exclude = format!("--exclude={DATA}");
+        let exclude = format!("--exclude={DATA_DIR}");
         let paths = [tree, &*layer, &*rest].map(|path| path.display().to_string());
         let time = format!("--mtime=@{}", release.time);
         let options = ["--create", "--format=gnu", "--sort=name", "--numeric-owner", "--no-recursion", &time];
@@ -89,7 +89,7 @@ impl OciLayout<'_> {
         let of_root =
             ["--recursion", &exclude, &root[0], &root[1], "--file", &paths[1], "--directory", &paths[0], "usr", "var"];
         process::run(self.root, &[&["tar"], &options[..], &of_root].concat())?;
-        let of_user = [&*user_owned[0], &user_owned[1], "--file", &paths[2], "--directory", &paths[0], DATA];
+        let of_user = [&*user_owned[0], &user_owned[1], "--file", &paths[2], "--directory", &paths[0], DATA_DIR];
         process::run(self.root, &[&["tar"], &options[..], &of_user].concat())?;
         process::run(self.root, &["tar", "--concatenate", "--file", &paths[1], &paths[2]])?;
         std::fs::remove_file(&rest).map_err(path_error(&rest))?;
@@ -103,7 +103,7 @@ impl OciLayout<'_> {
     }
 
     /// Writes an image's configuration and manifest. Returns its entry for the index.
-    fn manifest(
+    fn write_manifest(
         &self,
         built: &BuiltExecutables,
         config: &Value,
@@ -119,12 +119,12 @@ impl OciLayout<'_> {
         let image = self.store_blob(&self.write("config.json", &image)?)?;
         let manifest = json!({
             "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": described("application/vnd.oci.image.config.v1+json", &image),
-            "layers": [described("application/vnd.oci.image.layer.v1.tar+gzip", &layer.blob)],
+            "mediaType": MANIFEST_MEDIA_TYPE,
+            "config": blob_descriptor("application/vnd.oci.image.config.v1+json", &image),
+            "layers": [blob_descriptor("application/vnd.oci.image.layer.v1.tar+gzip", &layer.blob)],
         });
         let manifest = self.store_blob(&self.write("manifest.json", &manifest)?)?;
-        let mut entry = described(MANIFEST, &manifest);
+        let mut entry = blob_descriptor(MANIFEST_MEDIA_TYPE, &manifest);
         entry["platform"] = json!({"architecture": built.architecture, "os": "linux"});
         entry["annotations"] = json!({
             "org.opencontainers.image.ref.name": release.version,
@@ -140,13 +140,13 @@ fn first_duplicate(names: &str) -> Option<&str> {
     names.lines().find(|name| !seen.insert(*name))
 }
 
-fn described(media_type: &str, blob: &Blob) -> Value {
+fn blob_descriptor(media_type: &str, blob: &Blob) -> Value {
     json!({"mediaType": media_type, "digest": blob.digest, "size": blob.bytes})
 }
 
 /// Derives the image configuration from a Dockerfile. Only supports the instructions that this project's Dockerfile
 /// uses.
-fn config(dockerfile: &str) -> Result<Value, String> {
+fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
     let mut config = Map::new();
     for line in dockerfile.replace("\\\n", " ").lines().filter(|line| !line.starts_with('#')) {
         let Some((instruction, rest)) = line.split_once(' ') else { continue };
@@ -175,7 +175,7 @@ fn config(dockerfile: &str) -> Result<Value, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{config, first_duplicate};
+    use super::{config_from_dockerfile, first_duplicate};
 
     #[test]
     fn duplicate_layer_entry_is_detected() {
@@ -186,9 +186,9 @@ mod tests {
     #[test]
     fn image_config_is_derived_from_dockerfile() {
         let text = "# a\nFROM scratch\nUSER 1:1\nVOLUME /d\nEXPOSE 1 2\nCMD [\"a\", \\\n  \"b\"]\n";
-        let config = config(text).expect("the Dockerfile should parse");
+        let config = config_from_dockerfile(text).expect("the Dockerfile should parse");
         assert_eq!((config["User"].as_str(), config["Cmd"][1].as_str()), (Some("1:1"), Some("b")));
         assert!(config["Volumes"]["/d"].is_object() && config["ExposedPorts"]["2/tcp"].is_object());
-        assert!(super::config("RUN make\n").is_err());
+        assert!(super::config_from_dockerfile("RUN make\n").is_err());
     }
 }

@@ -5,12 +5,12 @@
 
 use super::{Release, path_error};
 use crate::process;
-use conformance::guide::{Block, code_blocks};
+use conformance::guide::{CodeBlock, code_blocks};
 use std::path::{Path, PathBuf};
 
-/// The Debian release that the container runs. [`BASE`] lists the packages that are added to its minimal system.
+/// The Debian release that the container runs. [`BASE_PACKAGES_FLAG`] lists the packages that are added to its minimal system.
 const DEBIAN_SUITE: &str = "bookworm";
-const BASE: &str = "--include=systemd,systemd-sysv,dbus,curl";
+const BASE_PACKAGES_FLAG: &str = "--include=systemd,systemd-sysv,dbus,curl";
 /// The container's directory, relative to the workspace root.
 const CONTAINER_DIR: &str = "target/fresh-debian";
 
@@ -67,7 +67,7 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     write(&files.join("try.sh"), &container_script(&next)?)?;
     let at = format!("--directory={}", machine.display());
     let command = ["systemd-nspawn", "--quiet", "--boot", "--register=no", "--keep-unit", "--private-network", &at];
-    let boot = || process::stream(root, &[&command[..], &["--", "--show-status=no"]].concat(), &mut |_| {});
+    let boot = || process::run_streaming(root, &[&command[..], &["--", "--show-status=no"]].concat(), &mut |_| {});
     let ended = match boot()? {
         status if status.code() == Some(REBOOT_EXIT_CODE) => boot()?,
         status => status,
@@ -85,7 +85,10 @@ fn bootstrap_debian(root: &Path, work_dir: &Path, machine: &Path) -> Result<(), 
     let base = work_dir.join("base");
     std::fs::create_dir_all(work_dir).map_err(path_error(work_dir))?;
     if !base.join("etc/debian_version").exists() {
-        process::run(root, &["debootstrap", "--variant=minbase", BASE, DEBIAN_SUITE, &base.display().to_string()])?;
+        process::run(
+            root,
+            &["debootstrap", "--variant=minbase", BASE_PACKAGES_FLAG, DEBIAN_SUITE, &base.display().to_string()],
+        )?;
     }
     if machine.exists() {
         std::fs::remove_dir_all(machine).map_err(path_error(machine))?;
@@ -116,7 +119,7 @@ fn page_commands(page: &str, kinds: &[&str]) -> Result<String, String> {
     let blocks = code_blocks(page).map_err(|error| format!("{error:?}"))?;
     let selected = blocks.into_iter().filter(|block| kinds.contains(&&*block.info_string));
     // Answer apt's prompt with yes, as a reader would.
-    Ok(selected.map(|Block { text, .. }| text.replace("apt install", "apt install --yes")).collect())
+    Ok(selected.map(|CodeBlock { text, .. }| text.replace("apt install", "apt install --yes")).collect())
 }
 
 /// Returns the script for the container, in two parts with a reboot between them.

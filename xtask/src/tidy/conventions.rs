@@ -80,41 +80,47 @@ fn check_rust_conventions(file: &SourceFile) -> Vec<Finding> {
 mod tests {
     use super::{SourceFile, check};
 
-    fn count(path: &str, text: &str) -> usize {
+    fn count_findings(path: &str, text: &str) -> usize {
         check(&SourceFile { path: path.to_owned(), text: text.to_owned() }).len()
     }
 
     #[test]
     fn todo_and_ignore_are_reported_in_code_but_not_in_comments_or_strings() {
-        assert_eq!(count("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"), 1);
-        assert_eq!(count("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"), 1);
-        assert_eq!(count("crates/a/src/b.rs", "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"), 0);
+        assert_eq!(count_findings("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"), 1);
+        assert_eq!(count_findings("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"), 1);
+        assert_eq!(
+            count_findings("crates/a/src/b.rs", "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"),
+            0
+        );
     }
 
     #[test]
     fn sleep_call_is_reported_only_in_test_code() {
         let sleep = "//! B.\nfn f() { std::thread::sleep(d) }\n";
-        assert_eq!(count("crates/a/src/b.rs", sleep), 0);
-        assert_eq!(count("crates/a/src/b/tests.rs", sleep), 1);
+        assert_eq!(count_findings("crates/a/src/b.rs", sleep), 0);
+        assert_eq!(count_findings("crates/a/src/b/tests.rs", sleep), 1);
         assert_eq!(
-            count("crates/a/src/b.rs", "//! B.\n#[cfg(test)]\nmod tests {\n fn f() { tokio::time::sleep(d) }\n}\n"),
+            count_findings(
+                "crates/a/src/b.rs",
+                "//! B.\n#[cfg(test)]\nmod tests {\n fn f() { tokio::time::sleep(d) }\n}\n"
+            ),
             1
         );
     }
 
     #[test]
     fn non_test_file_without_module_doc_comment_is_reported() {
-        assert_eq!(count("crates/a/src/b.rs", "fn f() {}\n"), 1);
-        assert_eq!(count("crates/a/src/b/tests.rs", "fn f() {}\n"), 0);
+        assert_eq!(count_findings("crates/a/src/b.rs", "fn f() {}\n"), 1);
+        assert_eq!(count_findings("crates/a/src/b/tests.rs", "fn f() {}\n"), 0);
     }
 
     #[test]
     fn machine_specific_paths_and_hosts_are_caught_outside_lock_files() {
         let path = ["see /wo", "rk/x"].concat();
         let host = ["https://registry.", "npmjs.example"].concat();
-        assert_eq!(count("README.md", &path), 1);
-        assert_eq!(count("a/package.json", &host), 1);
-        assert_eq!(count("Cargo.lock", &host), 0);
-        assert_eq!(count("README.md", "rework/x and a network/y"), 0);
+        assert_eq!(count_findings("README.md", &path), 1);
+        assert_eq!(count_findings("a/package.json", &host), 1);
+        assert_eq!(count_findings("Cargo.lock", &host), 0);
+        assert_eq!(count_findings("README.md", "rework/x and a network/y"), 0);
     }
 }

@@ -7,7 +7,7 @@ use super::{Finding, SourceFile, rust};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules that each module imports.
-type Graph<'a> = BTreeMap<&'a str, BTreeSet<String>>;
+type ImportGraph<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
 /// Checks every crate under `crates/`.
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -19,7 +19,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     for (name, sources) in &crates {
-        let graph = graph(sources);
+        let graph = build_import_graph(sources);
         let mut reported = BTreeSet::new();
         for module in graph.keys() {
             if let Some(cycle) = shortest_cycle_from(&graph, module).filter(|_| !reported.contains(module)) {
@@ -44,7 +44,7 @@ fn without_tests(text: &str) -> String {
     (1..).zip(code.lines()).filter(|(number, _)| !is_test(*number)).flat_map(|(_, line)| [line, "\n"]).collect()
 }
 
-fn graph<'a>(sources: &[(&'a str, String)]) -> Graph<'a> {
+fn build_import_graph<'a>(sources: &[(&'a str, String)]) -> ImportGraph<'a> {
     let is_root = |path: &str| matches!(path, "lib" | "main");
     let top = |path: &'a str| path.split('/').next().unwrap_or(path);
     let modules: BTreeSet<&str> = sources.iter().map(|(path, _)| top(path)).filter(|name| !is_root(name)).collect();
@@ -57,7 +57,7 @@ fn graph<'a>(sources: &[(&'a str, String)]) -> Graph<'a> {
             }
         }
     }
-    let mut graph = Graph::new();
+    let mut graph = ImportGraph::new();
     for (path, code) in sources.iter().filter(|(path, _)| !is_root(path)) {
         let to_root = "super::".repeat(path.trim_end_matches("/mod").split('/').count());
         let paths = code.split("crate::").skip(1).chain(code.split(&to_root).skip(1));
@@ -91,7 +91,7 @@ fn first_segments(text: &str) -> Vec<&str> {
 
 /// Returns the shortest import cycle that leads from the module `start` back to `start`. The returned list omits the
 /// initial `start`.
-fn shortest_cycle_from<'a>(graph: &'a Graph<'_>, start: &'a str) -> Option<Vec<&'a str>> {
+fn shortest_cycle_from<'a>(graph: &'a ImportGraph<'_>, start: &'a str) -> Option<Vec<&'a str>> {
     let (mut paths, mut seen) = (std::collections::VecDeque::from([Vec::new()]), BTreeSet::new());
     while let Some(path) = paths.pop_front() {
         for next in graph.get(path.last().unwrap_or(&start)).into_iter().flatten() {

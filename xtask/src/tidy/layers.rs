@@ -48,7 +48,7 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, String> {
     let mut findings = Vec::new();
     let mut crates = BTreeMap::new();
     for package in packages {
-        match read(package) {
+        match parse_crate(package) {
             Ok(found) => {
                 crates.insert(found.name, found);
             }
@@ -61,7 +61,7 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, String> {
     Ok(findings)
 }
 
-fn read(package: &Value) -> Result<Crate<'_>, Finding> {
+fn parse_crate(package: &Value) -> Result<Crate<'_>, Finding> {
     let name = package["name"].as_str().unwrap_or_default();
     let manifest = package["manifest_path"].as_str().unwrap_or_default();
     let stated = &package["metadata"]["thalweg"];
@@ -125,7 +125,7 @@ mod tests {
     use super::check;
     use serde_json::{Value, json};
 
-    fn package(name: &str, layer: u64, kind: &str, dependencies: &[(&str, Option<&str>)]) -> Value {
+    fn package_json(name: &str, layer: u64, kind: &str, dependencies: &[(&str, Option<&str>)]) -> Value {
         let list: Vec<Value> = dependencies.iter().map(|(name, kind)| json!({"name": name, "kind": kind})).collect();
         json!({"name": name, "manifest_path": format!("/r/crates/{name}/Cargo.toml"),
                "metadata": {"thalweg": {"layer": layer, "kind": kind}}, "dependencies": list})
@@ -138,17 +138,19 @@ mod tests {
 
     #[test]
     fn dependency_on_strictly_lower_layer_is_accepted() {
-        let packages =
-            vec![package("base", 0, "pure", &[]), package("record", 1, "pure", &[("base", None), ("thiserror", None)])];
+        let packages = vec![
+            package_json("base", 0, "pure", &[]),
+            package_json("record", 1, "pure", &[("base", None), ("thiserror", None)]),
+        ];
         assert_eq!(findings(packages), Vec::<String>::new());
     }
 
     #[test]
     fn an_import_of_the_same_or_a_higher_layer_is_caught() {
         let packages = vec![
-            package("record", 1, "pure", &[("protocol", None)]),
-            package("protocol", 1, "pure", &[("raft", None)]),
-            package("raft", 2, "pure", &[]),
+            package_json("record", 1, "pure", &[("protocol", None)]),
+            package_json("protocol", 1, "pure", &[("raft", None)]),
+            package_json("raft", 2, "pure", &[]),
         ];
         let found = findings(packages);
         assert_eq!(found.len(), 2, "{found:?}");
@@ -157,24 +159,28 @@ mod tests {
 
     #[test]
     fn dev_dependency_may_be_in_same_layer_but_not_higher() {
-        let side = vec![package("record", 1, "pure", &[("config", Some("dev"))]), package("config", 1, "pure", &[])];
+        let side =
+            vec![package_json("record", 1, "pure", &[("config", Some("dev"))]), package_json("config", 1, "pure", &[])];
         assert_eq!(findings(side), Vec::<String>::new());
-        let up = vec![package("record", 1, "pure", &[("raft", Some("dev"))]), package("raft", 2, "pure", &[])];
+        let up =
+            vec![package_json("record", 1, "pure", &[("raft", Some("dev"))]), package_json("raft", 2, "pure", &[])];
         assert_eq!(findings(up).len(), 1);
     }
 
     #[test]
     fn pure_crate_may_use_runtime_only_in_tests() {
-        let found = findings(vec![package("raft", 2, "pure", &[("tokio", None), ("rustix", Some("build"))])]);
+        let found = findings(vec![package_json("raft", 2, "pure", &[("tokio", None), ("rustix", Some("build"))])]);
         assert_eq!(found.len(), 2, "{found:?}");
-        assert_eq!(findings(vec![package("raft", 2, "pure", &[("tokio", Some("dev"))])]), Vec::<String>::new());
-        assert_eq!(findings(vec![package("net", 4, "edge", &[("tokio", None)])]), Vec::<String>::new());
+        assert_eq!(findings(vec![package_json("raft", 2, "pure", &[("tokio", Some("dev"))])]), Vec::<String>::new());
+        assert_eq!(findings(vec![package_json("net", 4, "edge", &[("tokio", None)])]), Vec::<String>::new());
     }
 
     #[test]
     fn pure_crate_depending_on_impure_workspace_crate_is_reported() {
-        let found =
-            findings(vec![package("telemetry", 1, "edge", &[]), package("raft", 2, "pure", &[("telemetry", None)])]);
+        let found = findings(vec![
+            package_json("telemetry", 1, "edge", &[]),
+            package_json("raft", 2, "pure", &[("telemetry", None)]),
+        ]);
         assert_eq!(found, ["a pure crate must not import `telemetry`, which is `edge`"]);
     }
 
@@ -183,7 +189,7 @@ mod tests {
         let bare =
             json!({"name": "x", "manifest_path": "/r/crates/x/Cargo.toml", "metadata": null, "dependencies": []});
         assert_eq!(findings(vec![bare]).len(), 1);
-        assert_eq!(findings(vec![package("x", 1, "purish", &[])]).len(), 1);
+        assert_eq!(findings(vec![package_json("x", 1, "purish", &[])]).len(), 1);
         let tool =
             json!({"name": "xtask", "manifest_path": "/r/xtask/Cargo.toml", "metadata": null, "dependencies": []});
         assert_eq!(findings(vec![tool]), Vec::<String>::new());

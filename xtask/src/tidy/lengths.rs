@@ -69,15 +69,15 @@ mod tests {
             .collect()
     }
 
-    fn function(lines: usize) -> String {
+    fn function_with_lines(lines: usize) -> String {
         format!("fn long() {{\n{}}}\n", "    step();\n".repeat(lines - 2))
     }
 
     #[test]
     fn function_longer_than_70_lines_is_reported() {
-        assert_eq!(findings_for("crates/a/src/b.rs", function(70)), []);
+        assert_eq!(findings_for("crates/a/src/b.rs", function_with_lines(70)), []);
         assert_eq!(
-            findings_for("crates/a/src/b.rs", function(71)),
+            findings_for("crates/a/src/b.rs", function_with_lines(71)),
             [("fn long has 71 lines, 70 at most".to_owned(), false)]
         );
     }
@@ -105,6 +105,6 @@ mod tests {
 
     #[test]
     fn a_long_function_in_a_test_is_caught_too() {
-        assert_eq!(findings_for("crates/a/src/b/tests.rs", function(71)).len(), 1);
+        assert_eq!(findings_for("crates/a/src/b/tests.rs", function_with_lines(71)).len(), 1);
     }
 }

@@ -9,18 +9,18 @@ use super::{Finding, SourceFile, rust};
 /// Checks one file. Anything other than a workspace `Cargo.toml` always passes.
 pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     if file.path == "Cargo.toml" {
-        return root(file);
+        return check_root_manifest(file);
     }
     let is_separate_workspace =
         ["fuzz/fuzz_targets/", "tests/conformance/peers/"].iter().any(|dir| file.path.starts_with(dir));
     let ours = file.path.ends_with("/Cargo.toml") && !is_separate_workspace;
-    if ours { member(file) } else { Vec::new() }
+    if ours { check_member_manifest(file) } else { Vec::new() }
 }
 
 /// Finds unit tests in a crate whose library sets `test = false`. They would never run.
 pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
     let disables_tests = |file: &&SourceFile| {
-        let lib = entries(&file.text, |table| table == "lib");
+        let lib = table_entries(&file.text, |table| table == "lib");
         file.path.ends_with("Cargo.toml") && lib.iter().any(|(_, line, _)| line.starts_with("test = false"))
     };
     let sources: Vec<String> =
@@ -35,7 +35,7 @@ pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
 }
 
 /// Returns the entries of the tables whose name satisfies `is_section`, as (line number, line, previous line).
-fn entries(text: &str, is_section: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
+fn table_entries(text: &str, is_section: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
     let (mut inside, mut above, mut found) = (false, "", Vec::new());
     for (index, line) in text.lines().enumerate() {
         if line.starts_with('[') {
@@ -48,10 +48,10 @@ fn entries(text: &str, is_section: impl Fn(&str) -> bool) -> Vec<(usize, &str, &
     found
 }
 
-fn member(file: &SourceFile) -> Vec<Finding> {
+fn check_member_manifest(file: &SourceFile) -> Vec<Finding> {
     let is_dependencies = |table: &str| table.ends_with("dependencies");
     let mut findings = Vec::new();
-    for (number, line, above) in entries(&file.text, is_dependencies) {
+    for (number, line, above) in table_entries(&file.text, is_dependencies) {
         let at = format!("{}:{number}", file.path);
         let name = line.split(['=', '.']).next().unwrap_or_default().trim();
         if !line.contains('#') && !above.trim_start().starts_with('#') {
@@ -69,8 +69,8 @@ fn member(file: &SourceFile) -> Vec<Finding> {
     findings
 }
 
-fn root(file: &SourceFile) -> Vec<Finding> {
-    let dependencies = entries(&file.text, |table| table == "workspace.dependencies");
+fn check_root_manifest(file: &SourceFile) -> Vec<Finding> {
+    let dependencies = table_entries(&file.text, |table| table == "workspace.dependencies");
     let with_defaults = dependencies
         .into_iter()
         .filter(|(_, line, _)| !line.contains("path =") && !line.contains("default-features = false"));
@@ -85,7 +85,7 @@ fn root(file: &SourceFile) -> Vec<Finding> {
 mod tests {
     use super::{SourceFile, check, find_unreachable_tests};
 
-    fn count(path: &str, text: &str) -> usize {
+    fn count_findings(path: &str, text: &str) -> usize {
         check(&SourceFile { path: path.to_owned(), text: text.to_owned() }).len()
     }
 
@@ -103,26 +103,29 @@ mod tests {
     #[test]
     fn dependency_comment_may_be_on_same_or_previous_line() {
         let text = "[dependencies]\nbase.workspace = true # ids\n# frames\nlz4_flex.workspace = true\n[lints]\nworkspace = true\n";
-        assert_eq!(count("crates/a/Cargo.toml", text), 0);
+        assert_eq!(count_findings("crates/a/Cargo.toml", text), 0);
     }
 
     #[test]
     fn dependency_without_explanatory_comment_is_reported() {
-        assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nbase.workspace = true\n"), 1);
-        assert_eq!(count("crates/a/Cargo.toml", "[dev-dependencies]\n\nproptest = { workspace = true }\n"), 1);
-        assert_eq!(count("crates/a/Cargo.toml", "[target.'cfg(unix)'.dependencies]\nlibc.workspace = true\n"), 1);
+        assert_eq!(count_findings("crates/a/Cargo.toml", "[dependencies]\nbase.workspace = true\n"), 1);
+        assert_eq!(count_findings("crates/a/Cargo.toml", "[dev-dependencies]\n\nproptest = { workspace = true }\n"), 1);
+        assert_eq!(
+            count_findings("crates/a/Cargo.toml", "[target.'cfg(unix)'.dependencies]\nlibc.workspace = true\n"),
+            1
+        );
     }
 
     #[test]
     fn dependency_version_outside_workspace_root_is_reported() {
-        assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nsnap = \"1.1\" # snappy\n"), 1);
-        assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nsnap = { version = \"1.1\" } # snappy\n"), 1);
+        assert_eq!(count_findings("crates/a/Cargo.toml", "[dependencies]\nsnap = \"1.1\" # snappy\n"), 1);
+        assert_eq!(count_findings("crates/a/Cargo.toml", "[dependencies]\nsnap = { version = \"1.1\" } # snappy\n"), 1);
     }
 
     #[test]
     fn root_dependencies_must_disable_default_features() {
         let good = "[workspace.dependencies]\nbase = { path = \"crates/common/types\" }\nsnap = { version = \"1\", default-features = false }\n";
-        assert_eq!(count("Cargo.toml", good), 0);
-        assert_eq!(count("Cargo.toml", "[workspace.dependencies]\nsnap = \"1\"\n"), 1);
+        assert_eq!(count_findings("Cargo.toml", good), 0);
+        assert_eq!(count_findings("Cargo.toml", "[workspace.dependencies]\nsnap = \"1\"\n"), 1);
     }
 }

@@ -39,7 +39,7 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
         return raw_string_end(bytes, at);
     }
     if rest[0] == b'\'' {
-        return char_end(bytes, at);
+        return char_literal_end(bytes, at);
     }
     at
 }
@@ -81,7 +81,7 @@ fn raw_string_end(bytes: &[u8], start: usize) -> usize {
 }
 
 /// Returns the end of a char literal, or `start` for a lifetime.
-fn char_end(bytes: &[u8], start: usize) -> usize {
+fn char_literal_end(bytes: &[u8], start: usize) -> usize {
     if bytes.get(start + 1) == Some(&b'\\') {
         let close = bytes[start + 3..].iter().position(|&byte| byte == b'\'');
         return close.map_or(start, |position| start + 3 + position + 1);

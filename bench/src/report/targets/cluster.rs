@@ -2,18 +2,18 @@
 //! never with the best round.
 
 use super::Bound::{AtLeast, AtMost};
-use super::{Target, ratio, target, thalweg_series};
+use super::{Target, target, thalweg_ratio_to, thalweg_series};
 use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use crate::metrics::{
-    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, BenchMetric, CATCH_UP_RATE, CPU_BYTES, ERRORS, FDATASYNC_P50, IDLE,
-    LEADER_FAILOVER_TIME, MetricSeries, P50, P99, P99_UNDER_LOAD, RATE, TOPIC_CREATION_TIME,
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, BYTE_RATE, BenchMetric, CATCH_UP_RATE, CPU_BYTES, FAILED_RECORDS,
+    FDATASYNC_P50, IDLE_CPU_USAGE, LEADER_FAILOVER_TIME, MetricSeries, P50, P99, P99_UNDER_LOAD, TOPIC_CREATION_TIME,
 };
 use crate::report::Report;
 
 const KILL_CASE: &str = "cluster-failover-kill";
 const RESTART_CASE: &str = "cluster-failover-restart";
 const NETWORK_PARTITION_CASE: &str = "cluster-failover-cut";
-const CONTROLLER: &str = "cluster-controller";
+const CONTROLLER_CASE: &str = "cluster-controller";
 const LARGE_BATCH_CASE: &str = "cluster-ingest-64k";
 const DEPTH_64_CASE: &str = "cluster-ingest-1k-depth-64";
 const DEPTH_5_CASE: &str = "cluster-ingest-1k-depth-5";
@@ -31,22 +31,22 @@ pub(super) const TARGETS: &[Target] = &[
         max_ack_gap(run, RESTART_CASE, MetricSeries::worst)
     }),
     target(RESTART_CASE, "same case: errors that reach the application", AtMost(0.0), |run| {
-        thalweg_series(run, RESTART_CASE, ERRORS).map(MetricSeries::worst)
+        thalweg_series(run, RESTART_CASE, FAILED_RECORDS).map(MetricSeries::worst)
     }),
     target(NETWORK_PARTITION_CASE, "a host is unreachable: worst acknowledgement gap in ms", AtMost(5_000.0), |run| {
         max_ack_gap(run, NETWORK_PARTITION_CASE, MetricSeries::worst)
     }),
     target(
-        CONTROLLER,
+        CONTROLLER_CASE,
         "the active controller is killed: worst time until a topic is created, in ms",
         AtMost(1_000.0),
-        |run| thalweg_series(run, CONTROLLER, TOPIC_CREATION_TIME).map(MetricSeries::worst),
+        |run| thalweg_series(run, CONTROLLER_CASE, TOPIC_CREATION_TIME).map(MetricSeries::worst),
     ),
     target(
         LARGE_BATCH_CASE,
         "64 KiB batches, three replicas, pagecache: MB/s relative to Kafka",
         AtLeast(10.0),
-        |run| page_cache_ratio(run, RATE),
+        |run| page_cache_ratio(run, BYTE_RATE),
     ),
     target(LARGE_BATCH_CASE, "same case: CPU per GB relative to Kafka", AtMost(0.1), |run| {
         page_cache_ratio(run, CPU_BYTES)
@@ -55,27 +55,27 @@ pub(super) const TARGETS: &[Target] = &[
         LARGE_BATCH_CASE,
         "same case with fsync: MB/s relative to writing three synced copies",
         AtLeast(0.6),
-        |run| ratio(run, LARGE_BATCH_CASE, RATE, CEILING),
+        |run| thalweg_ratio_to(run, LARGE_BATCH_CASE, BYTE_RATE, CEILING),
     ),
     target(
         DEPTH_64_CASE,
         "1 KiB batches, 64 in flight: MB/s with fsync relative to Kafka without fsync",
         AtLeast(10.0),
-        |run| ratio(run, DEPTH_64_CASE, RATE, KAFKA),
+        |run| thalweg_ratio_to(run, DEPTH_64_CASE, BYTE_RATE, KAFKA),
     ),
     target(DEPTH_64_CASE, "same case: CPU per GB relative to Kafka", AtMost(0.1), |run| {
-        ratio(run, DEPTH_64_CASE, CPU_BYTES, KAFKA)
+        thalweg_ratio_to(run, DEPTH_64_CASE, CPU_BYTES, KAFKA)
     }),
     target(DEPTH_5_CASE, "1 KiB batches, 5 in flight: p50 relative to 2 fdatasyncs + 0.5 ms", AtMost(1.0), |run| {
         Some(
-            run.best(DEPTH_5_CASE, THALWEG, P50.name)?
-                / (2.0 * run.best(DEPTH_5_CASE, CEILING, FDATASYNC_P50.name)? + 500.0),
+            run.best_value(DEPTH_5_CASE, THALWEG, P50.name)?
+                / (2.0 * run.best_value(DEPTH_5_CASE, CEILING, FDATASYNC_P50.name)? + 500.0),
         )
     }),
     target(CATCH_UP_CASE, "a follower catches up: MB/s relative to one node's ingest rate", AtLeast(0.6), |run| {
         Some(
             thalweg_series(run, CATCH_UP_CASE, CATCH_UP_RATE)?.median()
-                / thalweg_series(run, CATCH_UP_CASE, RATE)?.median(),
+                / thalweg_series(run, CATCH_UP_CASE, BYTE_RATE)?.median(),
         )
     }),
     target(
@@ -93,7 +93,7 @@ pub(super) const TARGETS: &[Target] = &[
         MANY_PARTITIONS_CASE,
         "10,000 partitions with three replicas: creation time relative to Kafka",
         AtMost(0.333),
-        |run| ratio(run, MANY_PARTITIONS_CASE, TOPIC_CREATION_TIME, KAFKA),
+        |run| thalweg_ratio_to(run, MANY_PARTITIONS_CASE, TOPIC_CREATION_TIME, KAFKA),
     ),
     target(MANY_PARTITIONS_CASE, "same case: median acks=all p99 on another topic, in us", AtMost(50_000.0), |run| {
         thalweg_series(run, MANY_PARTITIONS_CASE, P99_UNDER_LOAD).map(MetricSeries::median)
@@ -105,7 +105,7 @@ pub(super) const TARGETS: &[Target] = &[
         |run| thalweg_series(run, MANY_PARTITIONS_CASE, LEADER_FAILOVER_TIME).map(MetricSeries::median),
     ),
     target(MANY_PARTITIONS_CASE, "same case: median CPU use of three idle nodes, in % of a core", AtMost(5.0), |run| {
-        thalweg_series(run, MANY_PARTITIONS_CASE, IDLE).map(MetricSeries::median)
+        thalweg_series(run, MANY_PARTITIONS_CASE, IDLE_CPU_USAGE).map(MetricSeries::median)
     }),
 ];
 
@@ -116,5 +116,8 @@ fn max_ack_gap(run: &Report, case: &str, pick: fn(&MetricSeries) -> f64) -> Opti
 }
 
 fn page_cache_ratio(run: &Report, metric: BenchMetric) -> Option<f64> {
-    Some(run.best(LARGE_BATCH_CASE, THALWEG_PAGECACHE, metric.name)? / run.best(LARGE_BATCH_CASE, KAFKA, metric.name)?)
+    Some(
+        run.best_value(LARGE_BATCH_CASE, THALWEG_PAGECACHE, metric.name)?
+            / run.best_value(LARGE_BATCH_CASE, KAFKA, metric.name)?,
+    )
 }

@@ -4,7 +4,7 @@ use super::Bound::AtMost;
 use super::{Target, target, thalweg_series};
 use crate::context::KAFKA;
 use crate::metrics::{
-    BenchMetric, DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, GROUP_COMMIT, MetricSeries, P99, SLOWEST_COMMIT,
+    BenchMetric, DELETED_OPEN, FRANZ_GO_FETCH_COUNT, GROUP_COMMIT, JAVA_FETCH_COUNT, MetricSeries, P99, SLOWEST_COMMIT,
     SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, SPACE_RECLAIM_TIME,
 };
 use crate::report::Report;
@@ -42,13 +42,13 @@ pub(super) const TARGETS: &[Target] = &[
         DELETION_FETCHES_CASE,
         "Java consumer of a deleted topic: factor between its fetch counts on Thalweg and on Kafka",
         AtMost(2.0),
-        |run| factor(run, FETCHES_JAVA),
+        |run| median_difference_factor(run, JAVA_FETCH_COUNT),
     ),
     target(
         DELETION_FETCHES_CASE,
         "franz-go consumer of a deleted topic: factor between its fetch counts on Thalweg and on Kafka",
         AtMost(2.0),
-        |run| factor(run, FETCHES_GO),
+        |run| median_difference_factor(run, FRANZ_GO_FETCH_COUNT),
     ),
 ];
 
@@ -60,8 +60,8 @@ fn max_latency_us(run: &Report, case: &str) -> Option<f64> {
 
 /// Returns the factor by which Thalweg's and Kafka's median values of `metric` differ: the larger median divided by the
 /// smaller. A median below 1 is treated as 1.
-fn factor(run: &Report, metric: BenchMetric) -> Option<f64> {
-    let kafkas = run.row(DELETION_FETCHES_CASE)?.results_for(KAFKA)?.metric(metric.name)?.median().max(1.0);
+fn median_difference_factor(run: &Report, metric: BenchMetric) -> Option<f64> {
+    let kafkas = run.case_results(DELETION_FETCHES_CASE)?.results_for(KAFKA)?.metric(metric.name)?.median().max(1.0);
     let ratio = thalweg_series(run, DELETION_FETCHES_CASE, metric)?.median().max(1.0) / kafkas;
     Some(ratio.max(1.0 / ratio))
 }

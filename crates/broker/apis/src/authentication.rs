@@ -47,7 +47,7 @@ pub struct Authentication {
     /// `delegation.token.secret.key`, if set.
     pub token_key: Option<TokenKey>,
     /// The secret from which fake SCRAM salts are derived for users that do not exist.
-    secret: String,
+    fake_salt_secret: String,
 }
 
 /// The dynamic TLS and SASL settings.
@@ -110,7 +110,7 @@ impl Authentication {
             ),
             max_unauthenticated_bytes: usize::try_from(config.get_i64("sasl.server.max.receive.size")).unwrap_or(0),
             token_key: token_key(config),
-            secret: random_hex(),
+            fake_salt_secret: random_hex(),
         }))
     }
 
@@ -148,7 +148,7 @@ impl Authentication {
     ///
     /// # Errors
     /// Returns an error that names the invalid config and the problem.
-    pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+    pub fn validate_config_changes(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         let listeners = LoadedSecurityConfig::load_with_overrides(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
@@ -185,14 +185,14 @@ impl Authentication {
     }
 
     /// Returns whether TLS or SASL is configured for any connection. If not, there is no need to call
-    /// [`Authentication::refresh`].
+    /// [`Authentication::reload_changed_credentials`].
     pub fn has_credentials(&self) -> bool {
         let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
         self.config.listeners.iter().any(is_secured) || self.controller_security.is_some()
     }
 
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
-    pub fn refresh(&self) {
+    pub fn reload_changed_credentials(&self) {
         self.tls.values().for_each(|tls| tls.reload_if_changed());
         self.listeners
             .load_full()
@@ -318,7 +318,7 @@ fn listener_auth_config(config: &NodeConfig, listener: &Listener) -> Result<List
     if protocol.has_sasl() {
         for word in config::list_items(&value("sasl.enabled.mechanisms").unwrap_or_default()) {
             let mechanism = Mechanism::parse(word).map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
-            mechanisms.insert(mechanism, users(config, name, mechanism)?);
+            mechanisms.insert(mechanism, load_mechanism_config(config, name, mechanism)?);
         }
         if mechanisms.is_empty() {
             return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
@@ -327,7 +327,11 @@ fn listener_auth_config(config: &NodeConfig, listener: &Listener) -> Result<List
     Ok(ListenerAuthConfig { tls, mapping_rules, mechanisms })
 }
 
-fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<SaslMechanismConfig, ConfigError> {
+fn load_mechanism_config(
+    config: &NodeConfig,
+    listener: &str,
+    mechanism: Mechanism,
+) -> Result<SaslMechanismConfig, ConfigError> {
     let value = |name: &str| config.mechanism_value(listener, mechanism.name(), name).filter(|value| !value.is_empty());
     let mut passwords = BTreeMap::new();
     if mechanism == Mechanism::Plain {
@@ -402,12 +406,12 @@ struct KnownUsers<'b> {
 impl Authentication {
     /// Returns a secret that only this node knows.
     pub(crate) fn secret(&self) -> &[u8] {
-        self.secret.as_bytes()
+        self.fake_salt_secret.as_bytes()
     }
 }
 
 impl KnownUsers<'_> {
-    fn users(&self) -> &SaslMechanismConfig {
+    fn mechanism_config(&self) -> &SaslMechanismConfig {
         &self.auth_config.mechanisms[&self.mechanism]
     }
 }
@@ -425,15 +429,15 @@ pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> O
 
 impl CredentialStore for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
-        let known = self.users().passwords.get(user);
+        let known = self.mechanism_config().passwords.get(user);
         // Compare the password even if the user does not exist, so that the response time does not reveal which users
         // exist (S26).
-        let dummy_secret = Secret::new(&*self.authentication.secret);
+        let dummy_secret = Secret::new(&*self.authentication.fake_salt_secret);
         let is_same = known.unwrap_or(&dummy_secret) == password;
         is_same && known.is_some()
     }
 
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         scram_credential(&self.image, hash, user)
     }
 
@@ -447,8 +451,9 @@ impl CredentialStore for KnownUsers<'_> {
     }
 
     fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, AuthError> {
-        let provider = self.users().oauth_validator.as_ref().ok_or("the listener does not accept bearer tokens")?;
-        provider.check(token, self.now_ms)
+        let provider =
+            self.mechanism_config().oauth_validator.as_ref().ok_or("the listener does not accept bearer tokens")?;
+        provider.validate_token(token, self.now_ms)
     }
 
     fn new_nonce(&self) -> String {

@@ -15,7 +15,7 @@ use node_context::NodeContext;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
 use remote_log_runtime::RemoteLogManager;
-use replica_fetcher::Replicas;
+use replica_fetcher::ReplicationManager;
 use replication::FetchSessions;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
@@ -34,7 +34,7 @@ pub struct Broker {
     /// The group, transaction and share coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The replica fetchers and pending ISR changes.
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicationManager>,
     /// Tiered storage, if it is enabled.
     pub remote_log_manager: Option<Arc<RemoteLogManager>>,
     /// Authenticates connections.

@@ -1,4 +1,4 @@
-//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each internal topic partition that this
+//! The coordinator runtime: hosts one [`ShardLagHistories`](coordinator_core::ShardLagHistories) for each internal topic partition that this
 //! node leads.
 //! A request locks its shard, runs the state machine, appends the resulting records and returns. The reply is delivered
 //! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
@@ -110,7 +110,7 @@ impl<M: HostedStateMachine> Coordinator<M> {
     }
 
     fn now(&self) -> Now {
-        Now { mono: self.clock.monotonic(), wall: self.clock.wall() }
+        Now { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
     /// Submits a request to shard `index`.
@@ -163,7 +163,7 @@ impl<M: HostedStateMachine> Coordinator<M> {
     }
 
     /// Returns the indexes of the shards on this node.
-    pub fn indexes(&self) -> Vec<i32> {
+    pub fn shard_indexes(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
     }
 
@@ -179,25 +179,25 @@ impl<M: HostedStateMachine> Coordinator<M> {
                     // based on its registration before a restart.
                     let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
                     match partition {
-                        Some(partition) => self.open(index, registration.leader_epoch, partition, image),
-                        None => self.close(index),
+                        Some(partition) => self.open_shard(index, registration.leader_epoch, partition, image),
+                        None => self.close_shard(index),
                     }
                 }
             }
             Some(_) => {}
-            None => self.indexes().into_iter().for_each(|index| self.close(index)),
+            None => self.shard_indexes().into_iter().for_each(|index| self.close_shard(index)),
         }
         if affects_shards(changes) {
             self.action_queue.waker().wake_now();
         }
     }
 
-    fn open(&self, index: i32, epoch: LeaderEpoch, partition: Arc<Partition>, image: &MetadataImage) {
+    fn open_shard(&self, index: i32, epoch: LeaderEpoch, partition: Arc<Partition>, image: &MetadataImage) {
         let known = self.shards.read().get(&index).cloned();
         if known.is_some_and(|known| known.matches_partition(&partition, epoch)) {
             return;
         }
-        self.close(index);
+        self.close_shard(index);
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
         let host = ShardRuntime::new(
             Arc::clone(&partition),
@@ -217,7 +217,7 @@ impl<M: HostedStateMachine> Coordinator<M> {
         self.action_queue.waker().wake_now();
     }
 
-    fn close(&self, index: i32) {
+    fn close_shard(&self, index: i32) {
         if let Some(host) = self.shards.write().remove(&index) {
             host.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator has moved"));
         }
@@ -258,7 +258,7 @@ impl<M: HostedStateMachine> Coordinator<M> {
     /// Updates the metrics and calls `see` with every state machine.
     fn collect_metrics(&self, mut see: impl FnMut(&M)) {
         let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
-        let mut states = host::STATES.map(|state| (state, 0));
+        let mut states = host::SHARD_STATE_NAMES.map(|state| (state, 0));
         let mut waiting = 0;
         for host in hosts {
             let (state, requests) = host.collect_metrics(&mut see);
@@ -272,7 +272,7 @@ impl<M: HostedStateMachine> Coordinator<M> {
 
     /// Closes all shards on shutdown, failing every pending request.
     pub fn shut_down(&self) {
-        self.indexes().into_iter().for_each(|index| self.close(index));
+        self.shard_indexes().into_iter().for_each(|index| self.close_shard(index));
     }
 }
 

@@ -9,7 +9,7 @@ mod leader;
 mod log;
 mod sampler;
 
-pub use count::{GroupPartitionLag, consumed_partitions, count, groups};
-pub use lag_report::{described, is_requested, listed};
+pub use count::{GroupPartitionLag, compute_lag, consumed_partitions, matching_groups};
+pub use lag_report::{encode_current_lag, encode_latest_sample, is_requested};
 pub use leader::handle_lag_query;
 pub use sampler::{GroupLagHistories, run};

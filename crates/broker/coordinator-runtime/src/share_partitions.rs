@@ -10,16 +10,16 @@ mod hosted_partition;
 pub mod persister;
 mod settings;
 
-pub use connection::Connection;
+pub use connection::ConnectionShareSessions;
 pub use hosted_partition::{HostedSharePartition, persist};
-pub use settings::{Settings, ShareGroupDefaults};
+pub use settings::{ShareGroupDefaults, ShareGroupSettings};
 
 use crate::Coordinators;
 use config::NodeConfig;
 use dead_letters::DeadLetterWriteQueue;
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::{Mutex, MutexGuard};
-use share_coordinator::{Key, Sessions};
+use share_coordinator::{Sessions, SharePartitionKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ use types::{ApiError, ErrorCode, Monotonic, NodeId};
 /// The share partitions and share sessions on this node.
 pub struct SharePartitionManager {
     sessions: Mutex<Sessions>,
-    partitions: Mutex<BTreeMap<Key, Arc<HostedSharePartition>>>,
+    partitions: Mutex<BTreeMap<SharePartitionKey, Arc<HostedSharePartition>>>,
     pub(crate) defaults: ShareGroupDefaults,
     dead_letters: DeadLetterWriteQueue,
     config: Arc<NodeConfig>,
@@ -55,12 +55,12 @@ impl SharePartitionManager {
     }
 
     /// Returns a group's effective settings.
-    pub fn settings(&self, image: &MetadataImage, group: &str) -> Settings {
+    pub fn settings(&self, image: &MetadataImage, group: &str) -> ShareGroupSettings {
         self.defaults.for_group(image, group)
     }
 
     /// Returns the share partition for `key`, if it is cached.
-    pub fn get_cached(&self, key: &Key) -> Option<Arc<HostedSharePartition>> {
+    pub fn get_cached(&self, key: &SharePartitionKey) -> Option<Arc<HostedSharePartition>> {
         self.partitions.lock().get(key).cloned()
     }
 
@@ -72,10 +72,10 @@ impl SharePartitionManager {
     pub fn get_or_load(
         &self,
         coordinators: &Arc<Coordinators>,
-        key: &Key,
+        key: &SharePartitionKey,
     ) -> Result<Arc<HostedSharePartition>, ApiError> {
         let partition = coordinators.replica_manager.partition_by_id(key.topic, key.partition)?;
-        let (leader, epoch) = partition.leader();
+        let (leader, epoch) = partition.leader_and_epoch();
         if leader != coordinators.context.node_id {
             return Err(not_leader_error(leader));
         }
@@ -88,7 +88,10 @@ impl SharePartitionManager {
             before.close(&not_leader_error(NodeId::NONE));
         }
         drop(partitions);
-        tokio::task::spawn_local(hosted_partition::load(Arc::clone(coordinators), Arc::clone(&share_partition)));
+        tokio::task::spawn_local(hosted_partition::load_share_partition(
+            Arc::clone(coordinators),
+            Arc::clone(&share_partition),
+        ));
         Ok(share_partition)
     }
 
@@ -117,7 +120,7 @@ impl SharePartitionManager {
         }
         let of_group: Vec<Arc<HostedSharePartition>> = {
             let partitions = self.partitions.lock();
-            let from = Key { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
+            let from = SharePartitionKey { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
             partitions
                 .range(from..)
                 .take_while(|(key, _)| key.group == *group)
@@ -157,7 +160,7 @@ impl SharePartitionManager {
                 tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
             }
         }
-        let is_off = changes.features && image.feature(metadata::SHARE_VERSION) == 0;
+        let is_off = changes.features && image.feature_level(metadata::SHARE_VERSION) == 0;
         if changes.topics.is_empty() && !is_off {
             return;
         }
@@ -178,16 +181,16 @@ impl SharePartitionManager {
             let partitions = self.partitions.lock();
             partitions
                 .values()
-                .filter(|share_partition| share_partition.deadline().is_some_and(|at| at <= now))
+                .filter(|share_partition| share_partition.next_lock_expiry().is_some_and(|at| at <= now))
                 .cloned()
                 .collect()
         };
-        due.iter().for_each(|share_partition| share_partition.expire(coordinators, now));
+        due.iter().for_each(|share_partition| share_partition.release_expired_locks(coordinators, now));
         let dead_letters_due = self.dead_letters.write_due(coordinators);
         self.partitions
             .lock()
             .values()
-            .filter_map(|share_partition| share_partition.deadline())
+            .filter_map(|share_partition| share_partition.next_lock_expiry())
             .chain(dead_letters_due)
             .min()
     }

@@ -19,7 +19,7 @@ pub struct PeerConnections {
     /// The node's other requests to the controller.
     pub controller: Arc<dyn PeerTransport>,
     /// Client requests forwarded to the controller.
-    pub forwarding: Arc<dyn PeerTransport>,
+    pub forwarded_requests: Arc<dyn PeerTransport>,
     /// Partition replication.
     pub replicas: Arc<dyn PeerTransport>,
     /// Requests to transaction coordinators.
@@ -40,7 +40,7 @@ impl PeerConnections {
             quorum: transport(),
             controller: transport(),
             heartbeats: transport(),
-            forwarding: transport(),
+            forwarded_requests: transport(),
             replicas: transport(),
             transactions: transport(),
             markers: transport(),

@@ -28,7 +28,7 @@ impl PendingDirAssignments {
     }
 
     /// Builds the requests for all pending assignments.
-    pub fn requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
+    pub fn build_requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
         let mut all: Vec<Assignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
         all.sort_unstable();
         let requests = all.chunks(MAX_REPLICAS_PER_REQUEST).map(|some| AssignReplicasToDirsRequest {
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn latest_assignment_is_resent_until_controller_processes_it() {
         let (assignments, topic) = (PendingDirAssignments::default(), Uuid(7));
-        let requests = || assignments.requests(NodeId(1), 5);
+        let requests = || assignments.build_requests(NodeId(1), 5);
         assignments.add((topic, 0), Uuid(1_000));
         assignments.add((topic, 1), Uuid::LOST_DIR);
         let first = requests();

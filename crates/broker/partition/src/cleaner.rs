@@ -4,7 +4,7 @@
 mod throttle;
 
 use crate::ReplicaManager;
-use crate::flush::checkpoint;
+use crate::flush::write_offset_checkpoint;
 use crate::partition::Partition;
 use partition_log::{
     CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
@@ -17,7 +17,7 @@ use throttle::CleanerThrottle;
 
 /// The thread that a cleaner runs on.
 #[derive(Clone, Copy)]
-pub struct Thread<'a> {
+pub struct CleanerThreadControl<'a> {
     /// Sleeps for the given duration. Returns false, without further sleeping, once the node is shutting down.
     pub sleep: &'a dyn Fn(Duration) -> bool,
     /// Sets whether the thread runs at idle priority, that is, only while no other thread needs the core.
@@ -25,13 +25,13 @@ pub struct Thread<'a> {
 }
 
 /// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
-pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> bool {
+pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerThreadControl<'_>) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
         return false;
     }
     let Some(partition) = dirtiest_log(manager, at) else { return false };
-    match clean(manager, at, &partition, thread) {
+    match clean_log(manager, at, &partition, thread) {
         Ok(tally) => {
             let metrics = &manager.context.metrics.cleaner;
             metrics.compactions.add(1);
@@ -61,11 +61,11 @@ fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
     dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
 
-fn clean(
+fn clean_log(
     manager: &ReplicaManager,
     at: usize,
     partition: &Arc<Partition>,
-    thread: Thread<'_>,
+    thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else {
         return Ok(CleaningStats::default());
@@ -92,7 +92,7 @@ fn execute_plan(
     at: usize,
     partition: &Arc<Partition>,
     plan: &CleaningPlan,
-    thread: Thread<'_>,
+    thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let throttle = CleanerThrottle::new(manager, thread);
@@ -115,10 +115,10 @@ fn execute_plan(
     throttle.before_disk_io();
     partition.set_compacted_to(cleaning.cleaned_end_offset());
     handle.record_compacted(std::iter::once(&partition.tp));
-    checkpoint(manager, at, checkpoint_name::CLEANER)?;
+    write_offset_checkpoint(manager, at, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
     let tally = cleaning.stats();
     let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
-    let (before, after) = (plan.bytes(), tally.written_bytes);
+    let (before, after) = (plan.input_bytes(), tally.written_bytes);
     tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "compacted the log");
     Ok(tally)
 }

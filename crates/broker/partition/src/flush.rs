@@ -6,7 +6,7 @@
 use crate::ReplicaManager;
 use crate::partition::Partition;
 use log_dirs::{FlushTasks, LogDirHandle};
-use partition_log::{Committed, DiskError, OffsetCheckpoint, PendingLogSync, checkpoint_name};
+use partition_log::{CommitMethod, DiskError, OffsetCheckpoint, PendingLogSync, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,11 +22,15 @@ pub fn sync_group_commit(
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
     handle.wal.on_commit_start(started);
-    let synced =
-        partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), Some(handle.wal.as_ref()), tickets);
-    metrics.group_commits.add(1);
+    let synced = partition_log::commit_pending_syncs(
+        handle.dir.disk().as_ref(),
+        handle.dir.path(),
+        Some(handle.wal.as_ref()),
+        tickets,
+    );
+    metrics.disk_sync_batches.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
-    if synced? == Committed::WalSynced && handle.wal.should_retire() {
+    if synced? == CommitMethod::WalSynced && handle.wal.should_retire() {
         handle.flusher.request_wal_reclaim();
     }
     Ok(())
@@ -45,7 +49,7 @@ pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool
 
 fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: FlushTasks) -> Result<(), DiskError> {
     if tasks.checkpoint_log_starts {
-        checkpoint(manager, at, checkpoint_name::LOG_START)?;
+        write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
     if tasks.checkpoint {
         advance_recovery_points(manager, at, handle)?;
@@ -66,8 +70,8 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     if handle.dir.path() == manager.context.config.metadata_log_dir {
         manager.context.quorum.flush()?;
     }
-    for name in [checkpoint_name::RECOVERY_POINT, checkpoint_name::LOG_START] {
-        checkpoint(manager, at, name)?;
+    for name in [checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE, checkpoint_name::LOG_START] {
+        write_offset_checkpoint(manager, at, name)?;
     }
     Ok(())
 }
@@ -104,13 +108,13 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
 }
 
 /// Writes one of the offset checkpoints of a log dir.
-pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
+pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
     // Read this before taking the checkpoint lock: the metadata publisher holds the quorum's lock and may be waiting
     // for the checkpoint lock.
     let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
-    let metadata =
-        (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());
+    let metadata = (name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE && is_metadata_dir)
+        .then(|| manager.context.quorum.recovery_point());
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
         partitions = manager.partitions.in_dir(at);
@@ -138,14 +142,14 @@ fn partitions_checkpoint(
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
     // A partition whose log is being opened is in both lists; the open log takes precedence.
-    for (tp, checkpoints) in manager.partitions.unopened_in(at).into_iter().chain(open) {
+    for (tp, checkpoints) in manager.partitions.unopened_partitions_in(at).into_iter().chain(open) {
         let offset = match name {
-            checkpoint_name::RECOVERY_POINT => checkpoints.recovery_point,
+            checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => checkpoints.recovery_point,
             checkpoint_name::HIGH_WATERMARK => checkpoints.high_watermark,
             // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
             // offset, and the cleaner offset of a log that was never compacted.
-            checkpoint_name::CLEANER if checkpoints.compacted_to == Offset::ZERO => continue,
-            checkpoint_name::CLEANER => checkpoints.compacted_to,
+            checkpoint_name::CLEANER_CHECKPOINT_FILE if checkpoints.compacted_to == Offset::ZERO => continue,
+            checkpoint_name::CLEANER_CHECKPOINT_FILE => checkpoints.compacted_to,
             _ if checkpoints.log_start == Offset::ZERO => continue,
             _ => checkpoints.log_start,
         };

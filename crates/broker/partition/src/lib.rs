@@ -77,7 +77,7 @@ pub struct FoundPartitionDir {
 }
 
 /// A topic's effective config and the log config derived from it.
-type Settings = (Arc<TopicConfig>, Arc<LogConfig>);
+type TopicAndLogConfig = (Arc<TopicConfig>, Arc<LogConfig>);
 
 /// All partitions of this node.
 pub struct Partitions {
@@ -99,7 +99,7 @@ pub struct Partitions {
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
-    traffic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
+    traffic_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
     /// Partition directories that have not been opened yet.
     found_dirs: Mutex<BTreeMap<TopicPartition, FoundPartitionDir>>,
     /// Duplicate partition directories in other log directories, in addition to the one in `found_dirs`.
@@ -108,7 +108,7 @@ pub struct Partitions {
     /// opened at startup.
     has_missing_dirs: AtomicBool,
     /// The partitions in missing log directories, with their topic IDs.
-    in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
+    partitions_in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
     /// The log directories that get no new replicas, according to the metadata.
     cordoned: Mutex<Vec<Uuid>>,
     /// Whether tiered storage is enabled.
@@ -156,11 +156,11 @@ impl Partitions {
                 .collect(),
             dirs,
             by_id: RwLock::new(BTreeMap::new()),
-            traffic: Mutex::default(),
-            found_dirs: Mutex::new(found.primary),
+            traffic_by_topic: Mutex::default(),
+            found_dirs: Mutex::new(found.primary_dirs),
             duplicate_dirs: Mutex::new(found.duplicates),
             has_missing_dirs: AtomicBool::new(false),
-            in_missing_dirs: Mutex::default(),
+            partitions_in_missing_dirs: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
             may_validate_schemas: AtomicBool::new(false),
@@ -189,7 +189,7 @@ impl Partitions {
 
     /// Returns a topic's produce and fetch counters on this node.
     pub fn traffic(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
-        self.traffic.lock().get(&topic).cloned()
+        self.traffic_by_topic.lock().get(&topic).cloned()
     }
 
     /// Returns all partitions.
@@ -204,7 +204,7 @@ impl Partitions {
 
     /// Returns the partitions in a log directory.
     pub fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
-        self.by_id.read().values().filter(|partition| partition.dir() == dir).cloned().collect()
+        self.by_id.read().values().filter(|partition| partition.log_dir_index() == dir).cloned().collect()
     }
 
     /// Returns a snapshot of every partition, ordered by topic ID and index.
@@ -223,7 +223,7 @@ impl Partitions {
     /// checkpoint files must preserve these offsets.
     /// A log is not open if opening it failed, or if the metadata has not listed it since startup. The latter can last
     /// a while, because a cluster node receives metadata only after it has reached the other nodes.
-    pub(crate) fn unopened_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
+    pub(crate) fn unopened_partitions_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
         let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
             let checkpoints = Checkpoints {
                 recovery_point: found.recovery_point,
@@ -234,7 +234,7 @@ impl Partitions {
             (found.dir == dir).then(|| (tp.clone(), checkpoints))
         };
         let mut all: Vec<_> = self.found_dirs.lock().iter().filter_map(to_checkpoints).collect();
-        let arriving = self.moves.incoming.lock();
+        let arriving = self.moves.incoming_partitions.lock();
         all.extend(arriving.iter().filter(|(_, (to, _))| *to == dir).map(|(tp, (_, known))| (tp.clone(), *known)));
         all.extend(self.failed_to_open.lock().iter().filter_map(|(tp, (_, found))| to_checkpoints((tp, found))));
         all
@@ -243,7 +243,7 @@ impl Partitions {
     /// Returns whether a partition whose log failed to open must stay offline. Re-creating such a partition would lose
     /// its data.
     fn must_stay_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
-        let mut missing = self.in_missing_dirs.lock();
+        let mut missing = self.partitions_in_missing_dirs.lock();
         if missing.contains_key(tp) && self.can_recreate_replica(registration) {
             missing.remove(tp);
         }
@@ -251,7 +251,7 @@ impl Partitions {
     }
 
     /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown.
-    pub fn has_unrecovered(&self, dir: usize) -> bool {
+    pub fn has_unrecovered_log(&self, dir: usize) -> bool {
         let is_unrecovered = |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
         self.found_dirs.lock().values().any(is_unrecovered)
             || self.failed_to_open.lock().values().any(|(_, found)| is_unrecovered(found))
@@ -287,7 +287,7 @@ impl Partitions {
         }
         // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
         // names.
-        self.sync_renamed(renamed);
+        self.sync_renamed_dirs(renamed);
         let count = missing.len();
         self.open_all(missing);
         if !changes.configs.is_empty() {
@@ -300,7 +300,7 @@ impl Partitions {
         let all_brokers = changes.configs.iter().any(|(kind, _)| *kind == 4);
         let named: BTreeSet<&str> =
             changes.configs.iter().filter(|(kind, _)| *kind == 2).map(|(_, name)| name.as_str()).collect();
-        let mut settings: BTreeMap<Arc<str>, Settings> = BTreeMap::new();
+        let mut settings: BTreeMap<Arc<str>, TopicAndLogConfig> = BTreeMap::new();
         for partition in self.all() {
             let name = &partition.tp.topic;
             if all_brokers || named.contains(&**name) {
@@ -331,7 +331,7 @@ impl Partitions {
                 continue;
             }
             if let Some(partition) = open {
-                self.elect(&partition, registration);
+                self.apply_partition_state(&partition, registration);
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
@@ -359,7 +359,7 @@ impl Partitions {
     /// Applies the controller's leader and ISR state to a partition.
     /// If the metadata names this node as leader but does not contain this process's registration yet, does nothing.
     /// That leadership dates from before the restart, and another node may be the leader by now.
-    fn elect(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
+    fn apply_partition_state(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let is_known = self.incarnation.get().is_none() || self.is_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
             return;
@@ -370,12 +370,12 @@ impl Partitions {
     }
 
     /// Returns a topic's effective settings, which all of its partitions share.
-    fn resolve_config(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> Settings {
+    fn resolve_config(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicAndLogConfig {
         let (of_topic, log) = resolve_config(config, image, topic);
         if of_topic.key_schema_validation || of_topic.value_schema_validation {
             self.may_validate_schemas.store(true, Ordering::Relaxed);
         }
-        self.may_have_compacted_topics.fetch_or(of_topic.compact, Ordering::Relaxed);
+        self.may_have_compacted_topics.fetch_or(of_topic.is_compacted, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
     }
 }

@@ -13,11 +13,11 @@
 use super::Partitions;
 use super::partition::{Checkpoints, LogDirMoveError, MAX_LOCKED_COPY_BYTES, Partition, append_chunk};
 use crate::ReplicaManager;
-use crate::flush::checkpoint;
+use crate::flush::write_offset_checkpoint;
 use log_dirs::LogDirHandle;
 use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
-use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
+use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, read_dir_owner};
 use quota::Rate;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -39,7 +39,7 @@ const PREFERRED_MAX: usize = 10_000;
 /// The maximum directory name length that file systems support.
 const NAME_BYTES_MAX: usize = 255;
 
-type Key = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
 
 /// A future log directory left by a previous run of the node, or by Kafka.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ struct LogDirMove {
 }
 
 /// A future log as reported by DescribeLogDirs.
-pub struct Future {
+pub struct FutureLogInfo {
     pub tp: TopicPartition,
     pub bytes: u64,
     /// How many offsets the future log is behind the partition's current log.
@@ -76,21 +76,21 @@ pub struct Future {
 /// All replica moves between log directories that are in progress on this node.
 #[derive(Default)]
 pub(super) struct LogDirMoves {
-    pending: Mutex<BTreeMap<Key, LogDirMove>>,
+    pending: Mutex<BTreeMap<PartitionKey, LogDirMove>>,
     /// The move that ran last. Moves are served round-robin.
-    last_served: Mutex<Key>,
+    last_served: Mutex<PartitionKey>,
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
-    leftovers: Mutex<Vec<LeftoverFutureLog>>,
+    leftover_future_logs: Mutex<Vec<LeftoverFutureLog>>,
     /// The partitions that are being moved, each with its destination log directory and checkpoint offsets. The
     /// destination's checkpoint files must list a partition before its move completes.
-    pub(super) incoming: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
+    pub(super) incoming_partitions: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
 }
 
 impl LogDirMoves {
     pub(super) fn new(left: Vec<LeftoverFutureLog>) -> LogDirMoves {
-        LogDirMoves { leftovers: Mutex::new(left), ..LogDirMoves::default() }
+        LogDirMoves { leftover_future_logs: Mutex::new(left), ..LogDirMoves::default() }
     }
 
     /// Takes the log directory that was requested for a partition before this node hosted it.
@@ -117,9 +117,9 @@ impl LogDirMoves {
     }
 
     /// Returns the next move that is due, and takes its future log.
-    fn next(&self, now: Monotonic) -> Option<(Key, usize, Option<Log>, Option<Monotonic>)> {
+    fn take_next_due_move(&self, now: Monotonic) -> Option<(PartitionKey, usize, Option<Log>, Option<Monotonic>)> {
         let (mut pending, mut last) = (self.pending.lock(), self.last_served.lock());
-        let is_due = |(_, one): &(&Key, &LogDirMove)| one.paused_until <= now;
+        let is_due = |(_, one): &(&PartitionKey, &LogDirMove)| one.paused_until <= now;
         let after = pending.range((Bound::Excluded(*last), Bound::Unbounded)).find(is_due);
         let key = after.or_else(|| pending.iter().find(is_due)).map(|(key, _)| *key)?;
         *last = key;
@@ -129,7 +129,7 @@ impl LogDirMoves {
 
     /// Removes the partition's pending move if its destination is log directory `to`. A newer move to another directory
     /// is kept. Returns false if the partition has no pending move, which means that the move was canceled.
-    fn end(&self, key: Key, to: usize) -> bool {
+    fn remove_move(&self, key: PartitionKey, to: usize) -> bool {
         let mut pending = self.pending.lock();
         let is_known = pending.contains_key(&key);
         if pending.get(&key).is_some_and(|one| one.target_dir == to) {
@@ -141,12 +141,12 @@ impl LogDirMoves {
 
 impl Partitions {
     /// Starts moving a partition to another log directory, replacing any previous move.
-    pub fn request_move(&self, key: Key, partition: &Partition, target_dir: usize) {
+    pub fn request_move(&self, key: PartitionKey, partition: &Partition, target_dir: usize) {
         let mut pending = self.moves.pending.lock();
         if pending.get(&key).is_some_and(|known| known.target_dir == target_dir) {
             return;
         }
-        let before = if partition.dir() == target_dir {
+        let before = if partition.log_dir_index() == target_dir {
             pending.remove(&key)
         } else {
             let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, Monotonic(0));
@@ -167,8 +167,8 @@ impl Partitions {
     /// After an abandoned move, tells the controller that the replica is still in its current log directory. The
     /// metadata may already name the destination directory, and the replica would then be treated as lost if the
     /// destination failed.
-    fn reassign_current_dir(&self, key: Key, partition: &Partition) {
-        let Some(directory) = self.dirs[partition.dir()].dir.meta().directory_id else { return };
+    fn reassign_current_dir(&self, key: PartitionKey, partition: &Partition) {
+        let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else { return };
         self.assignments.add(key, directory);
     }
 
@@ -188,18 +188,21 @@ impl Partitions {
         let is_its = |left: &LeftoverFutureLog| {
             let disk = self.dirs[left.dir].dir.disk();
             left.tp == *tp
-                && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::OtherTopic(_) | Owner::Unassigned))
+                && !matches!(
+                    read_dir_owner(disk.as_ref(), &left.path, id),
+                    Ok(Owner::OtherTopic(_) | Owner::Unassigned)
+                )
         };
-        self.moves.leftovers.lock().iter().any(is_its)
+        self.moves.leftover_future_logs.lock().iter().any(is_its)
     }
 
     /// Returns the future logs in a log directory.
-    pub fn future_logs_in(&self, dir: usize) -> Vec<Future> {
+    pub fn future_logs_in(&self, dir: usize) -> Vec<FutureLogInfo> {
         let pending = self.moves.pending.lock();
         let incoming = pending.iter().filter(|(_, one)| one.target_dir == dir);
         let futures = incoming.map(|((id, index), one)| {
             let log_end = self.get(*id, *index).map_or(one.end, |partition| partition.log_end());
-            Future { tp: one.tp.clone(), bytes: one.bytes, lag: (log_end.0 - one.end.0).max(0) }
+            FutureLogInfo { tp: one.tp.clone(), bytes: one.bytes, lag: (log_end.0 - one.end.0).max(0) }
         });
         futures.collect()
     }
@@ -212,20 +215,22 @@ impl Partitions {
         if self.moves.is_throttled(manager, now) {
             return false;
         }
-        let Some((key, target_dir, copy, assignment_sent_at)) = self.moves.next(now) else { return false };
+        let Some((key, target_dir, copy, assignment_sent_at)) = self.moves.take_next_due_move(now) else {
+            return false;
+        };
         let partition = self.get(key.0, key.1);
         let Some(partition) = partition.as_ref().filter(|_| !self.dirs[target_dir].is_offline()).map(Arc::clone) else {
-            self.moves.end(key, target_dir);
+            self.moves.remove_move(key, target_dir);
             copy.into_iter().for_each(discard_future_log);
             partition.iter().for_each(|partition| self.reassign_current_dir(key, partition));
             return true;
         };
-        let from = partition.dir();
+        let from = partition.log_dir_index();
         if self.dirs[from].is_offline() {
             // The source log directory has failed, so abandon the move but keep the future log's directory. If the node
             // restarts without the failed log directory, the future log shows that the partition had data, and prevents
             // it from being re-created empty.
-            self.moves.end(key, target_dir);
+            self.moves.remove_move(key, target_dir);
             self.reassign_current_dir(key, &partition);
             return true;
         }
@@ -243,13 +248,13 @@ impl Partitions {
                     None => discard_future_log(copy),
                 }
             }
-            Ok(None) if self.moves.end(key, target_dir) => {}
+            Ok(None) if self.moves.remove_move(key, target_dir) => {}
             // The move was canceled, but had already completed. Move the partition back to its original log directory.
             Ok(None) => self.request_move(key, &step.partition, from),
             Err(error) => {
                 let partition = &step.partition.tp;
                 tracing::error!(%partition, %error, "failed to copy the replica; it stays in its current log dir");
-                self.moves.end(key, target_dir);
+                self.moves.remove_move(key, target_dir);
                 if let LogError::Disk(error) = &error {
                     self.dirs[target_dir].report_failure(error);
                 }
@@ -261,7 +266,7 @@ impl Partitions {
     /// Restarts the moves that a shutdown or crash interrupted. Each move copies the log again from the beginning,
     /// because its old future log may have missed a truncation.
     fn restart_interrupted_moves(&self, manager: &ReplicaManager) {
-        if self.moves.leftovers.lock().is_empty() {
+        if self.moves.leftover_future_logs.lock().is_empty() {
             return;
         }
         let image = manager.context.image();
@@ -270,11 +275,11 @@ impl Partitions {
             Some((id, self.get(id, left.tp.partition.0)?))
         };
         let restarted: Vec<LeftoverFutureLog> =
-            self.moves.leftovers.lock().extract_if(.., |left| hosted(left).is_some()).collect();
+            self.moves.leftover_future_logs.lock().extract_if(.., |left| hosted(left).is_some()).collect();
         for left in restarted {
             let Some((id, partition)) = hosted(&left) else { continue };
             let handle = &self.dirs[left.dir];
-            let is_its = matches!(owner(handle.dir.disk().as_ref(), &left.path, id), Ok(Owner::Expected));
+            let is_its = matches!(read_dir_owner(handle.dir.disk().as_ref(), &left.path, id), Ok(Owner::Expected));
             if let Err(error) = handle.dir.disk().remove_dir_all(&left.path) {
                 tracing::warn!(path = %left.path.display(), %error, "failed to delete a future replica's log");
             }
@@ -297,7 +302,7 @@ struct LogDirMoveStep<'a> {
     manager: &'a ReplicaManager,
     partitions: &'a Partitions,
     partition: Arc<Partition>,
-    key: Key,
+    key: PartitionKey,
     target_dir: usize,
     assignment_sent_at: Option<Monotonic>,
 }
@@ -338,18 +343,18 @@ impl LogDirMoveStep<'_> {
         }
         let is_due = self.assignment_sent_at.is_none_or(|sent_at| sent_at.plus_millis(ASSIGNMENT_RETRY_MS) <= now);
         if is_due {
-            self.assign(self.target_dir);
+            self.queue_dir_assignment(self.target_dir);
         }
         Ok(Some((copy, POLL_INTERVAL_MS, if is_due { Some(now) } else { self.assignment_sent_at })))
     }
 
-    fn handle(&self) -> &LogDirHandle {
+    fn target_dir_handle(&self) -> &LogDirHandle {
         &self.partitions.dirs[self.target_dir]
     }
 
     /// Creates the future log, starting at `from`.
     fn create_future_log(&self, from: Offset) -> Result<Log, LogError> {
-        let (handle, tp) = (self.handle(), &self.partition.tp);
+        let (handle, tp) = (self.target_dir_handle(), &self.partition.tp);
         let name = future_name(tp, Uuid::random(&mut self.partitions.rng.lock()));
         let (config, _) = self.partition.future_log_params();
         let partition_dir = handle.dir.subdir(&name);
@@ -364,7 +369,7 @@ impl LogDirMoveStep<'_> {
         };
         let mut copy = Log::create(Arc::clone(handle.dir.disk()), options)?;
         copy.write_topic_id(self.key.0)?;
-        copy.inherit_producers(self.partition.producers_before(from));
+        copy.inherit_producers(self.partition.producer_states_before(from));
         // The directory and its topic ID must be on disk before the metadata says that the replica is here. Otherwise a
         // restart without the old log directory would find nothing and create an empty log.
         copy.flush()?;
@@ -373,7 +378,7 @@ impl LogDirMoveStep<'_> {
         Ok(copy)
     }
 
-    fn directory(&self, at: usize) -> Option<Uuid> {
+    fn directory_id(&self, at: usize) -> Option<Uuid> {
         self.partitions.dirs[at].dir.meta().directory_id
     }
 
@@ -381,17 +386,17 @@ impl LogDirMoveStep<'_> {
         let image = self.manager.context.quorum.borrow_image();
         let registration = image.topics().by_id(self.key.0).and_then(|topic| topic.partition(self.key.1));
         registration
-            .is_some_and(|known| Some(known.directory_of(self.partitions.node)) == self.directory(self.target_dir))
+            .is_some_and(|known| Some(known.directory_of(self.partitions.node)) == self.directory_id(self.target_dir))
     }
 
-    fn assign(&self, at: usize) {
-        let Some(directory) = self.directory(at) else { return };
+    fn queue_dir_assignment(&self, at: usize) {
+        let Some(directory) = self.directory_id(at) else { return };
         self.partitions.assignments.add(self.key, directory);
     }
 
     /// Replaces the current log with the future log, if that is still possible.
     fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
-        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.handle());
+        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
         copy.flush()?;
         let (_, log_start) = self.partition.future_log_params();
         // Clear any state that an earlier partition with the same name left in the destination log directory, so that
@@ -400,14 +405,14 @@ impl LogDirMoveStep<'_> {
         handle.invalidate_wal(tp, self.key.0)?;
         let checkpoints =
             Checkpoints { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
-        self.partitions.moves.incoming.lock().insert(tp.clone(), (to, checkpoints));
-        let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT]
+        self.partitions.moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
+        let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE]
             .into_iter()
-            .try_for_each(|name| checkpoint(self.manager, to, name))
+            .try_for_each(|name| write_offset_checkpoint(self.manager, to, name))
             .and_then(|()| copy.write_move_marker())
             .map_err(LogError::from)
             .map(|()| self.swap_logs(copy, log_start));
-        self.partitions.moves.incoming.lock().remove(tp);
+        self.partitions.moves.incoming_partitions.lock().remove(tp);
         let (reason, copy) = match moved? {
             Ok(()) => {
                 // DeleteRecords may have changed the log start offset in the meantime.
@@ -425,15 +430,15 @@ impl LogDirMoveStep<'_> {
                 Ok(Some((fresh_log, POLL_INTERVAL_MS, None)))
             }
             LogDirMoveError::Failed(error) => {
-                self.assign(self.partition.dir());
+                self.queue_dir_assignment(self.partition.log_dir_index());
                 Err(error.into())
             }
         }
     }
 
     fn swap_logs(&self, copy: Log, log_start: Offset) -> Result<(), (LogDirMoveError, Box<Log>)> {
-        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.handle());
-        let old = &self.partitions.dirs[self.partition.dir()];
+        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
+        let old = &self.partitions.dirs[self.partition.log_dir_index()];
         let unique = Uuid::random(&mut self.partitions.rng.lock());
         let mut retired = None;
         let dir_context = Arc::clone(&self.partitions.dir_contexts[to]);
@@ -507,11 +512,11 @@ mod tests {
             }
         };
         moves.pending.lock().insert(key, target_dir(1));
-        assert!(moves.end(key, 1) && moves.next(Monotonic(0)).is_none());
+        assert!(moves.remove_move(key, 1) && moves.take_next_due_move(Monotonic(0)).is_none());
         moves.pending.lock().insert(key, target_dir(2));
-        assert!(moves.end(key, 1));
-        assert_eq!(moves.next(Monotonic(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
+        assert!(moves.remove_move(key, 1));
+        assert_eq!(moves.take_next_due_move(Monotonic(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
         moves.pending.lock().clear();
-        assert!(!moves.end(key, 1), "ending a canceled move should return false");
+        assert!(!moves.remove_move(key, 1), "ending a canceled move should return false");
     }
 }

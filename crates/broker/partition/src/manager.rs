@@ -55,7 +55,7 @@ impl ReplicaManager {
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.
-    pub async fn wait(&self, timers: &TimerPool, signal: &Signal, deadline: Monotonic) -> bool {
+    pub async fn wait_for_signal(&self, timers: &TimerPool, signal: &Signal, deadline: Monotonic) -> bool {
         let left = deadline.since(self.context.clock.monotonic());
         if left.is_zero() {
             return false;
@@ -64,7 +64,7 @@ impl ReplicaManager {
     }
 
     /// Builds the periodic heartbeat that this broker sends to the controller.
-    pub fn heartbeat(&self, offline: &[Uuid]) -> BrokerHeartbeatRequest {
+    pub fn build_heartbeat_request(&self, offline: &[Uuid]) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.context.node_id.0,
             broker_epoch: self.context.epoch.load(Ordering::Acquire),

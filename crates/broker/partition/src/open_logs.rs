@@ -6,7 +6,7 @@ use super::Partitions;
 use super::partition::Partition;
 use super::placement::{OfflineLogDirId, log_missing_dirs};
 use crate::placement::UnopenedPartition;
-use log_dirs::{Commit, LogDirHandle};
+use log_dirs::{GroupCommitMember, LogDirHandle};
 use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
 use replication::Replica;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ impl Partitions {
         let (mut opened, mut offline) = (Vec::new(), Vec::new());
         let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::check_dir).collect();
         for missing in missing {
-            match self.open(&missing, counts, &mut dirs) {
+            match self.open_or_create_log(&missing, counts, &mut dirs) {
                 Ok(Ok(log)) => opened.push((missing, log)),
                 Ok(Err(dir)) => {
                     self.mark_in_missing_dir(&missing, dir);
@@ -110,7 +110,7 @@ impl Partitions {
         let named = self.sync_each_dir(dirs, |handle, new| {
             // Sync on this thread instead of in the log directory's group commit, so that commits of other partitions
             // do not wait for this sync.
-            partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
+            partition_log::commit_pending_syncs(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.wal.wait_for_commit_and_check()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
@@ -145,7 +145,7 @@ impl Partitions {
         done.collect()
     }
 
-    fn open(
+    fn open_or_create_log(
         &self,
         missing: &UnopenedPartition<'_>,
         counts: &mut [usize],
@@ -189,7 +189,7 @@ impl Partitions {
     /// Returns the number of partitions in each log directory.
     fn partition_counts(&self) -> Vec<usize> {
         self.by_id.read().values().fold(vec![0; self.dirs.len()], |mut counts, partition| {
-            counts[partition.dir()] += 1;
+            counts[partition.log_dir_index()] += 1;
             counts
         })
     }
@@ -228,7 +228,7 @@ impl Partitions {
             .with_disabled_checks(self.disabled_checks.replicas);
         let dir_context = Arc::clone(&self.dir_contexts[at]);
         let index = tp.partition.0;
-        let traffic = Arc::clone(self.traffic.lock().entry(id).or_default());
+        let traffic = Arc::clone(self.traffic_by_topic.lock().entry(id).or_default());
         let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
@@ -238,9 +238,9 @@ impl Partitions {
         self.by_id.write().insert((id, index), Arc::clone(&partition));
         if !is_new {
             // Data that a crash left in the log may not be on disk yet.
-            handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn Commit>);
+            handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
-        self.elect(&partition, registration);
+        self.apply_partition_state(&partition, registration);
     }
 }
 

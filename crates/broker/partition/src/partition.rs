@@ -16,7 +16,7 @@ mod waiters;
 
 use arc_swap::ArcSwap;
 use config::{Durability, TopicConfig};
-use log_dirs::{Commit, Committer, DiskSpaceBudget, Flusher, LogDirHandle};
+use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
@@ -53,7 +53,7 @@ pub struct Partition {
     config: ArcSwap<TopicConfig>,
     /// Whether the cleaner has found corruption in the log.
     is_uncleanable: AtomicBool,
-    state: Mutex<State>,
+    state: Mutex<LockedPartitionState>,
 }
 
 /// The log dir that a partition is in.
@@ -98,7 +98,7 @@ pub trait HighWatermarkListener: Send + Sync {
     /// Reports that the high watermark is now at least `offset`.
     fn high_watermark(&self, offset: Offset);
     /// Reports that the partition's log accepts no more writes.
-    fn failed(&self);
+    fn on_log_failed(&self);
 }
 
 /// A partition's status in its committer's queue.
@@ -113,7 +113,7 @@ enum CommitQueueStatus {
 
 /// An event that a request or a replica fetcher waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum PartitionEvent {
     /// More records are visible to consumers.
     RecordsVisible,
     /// Records were appended. Followers replicate them before they are visible.
@@ -126,7 +126,7 @@ pub enum Event {
     Deleted,
 }
 
-struct State {
+struct LockedPartitionState {
     log: Log,
     replica: Replica,
     /// The offset up to which a future log has copied this log. `None` if there is no future log, or the log was
@@ -149,12 +149,12 @@ struct State {
     /// The commit batching state. Created once several requests have waited concurrently.
     commit_batching: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
-    event_waiters: Vec<(Arc<Signal>, Event)>,
+    event_waiters: Vec<(Arc<Signal>, PartitionEvent)>,
     /// The coordinator shard that writes to this partition, if any.
     listener: Option<Weak<dyn HighWatermarkListener>>,
 }
 
-impl State {
+impl LockedPartitionState {
     /// Fails if the topic was deleted. A request may still hold such a partition, but its directory has been renamed
     /// and a re-created topic may have taken its place.
     fn check_exists(&self) -> Result<(), ApiError> {
@@ -168,7 +168,7 @@ impl State {
     /// enqueue the partition with the committer.
     /// Returns `NotQueued` if the caller need not enqueue it: nothing is unsynced, the partition is already queued with
     /// at least that urgency, or a commit batching delay is in progress.
-    fn queue(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
+    fn raise_commit_status(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
             return CommitQueueStatus::NotQueued;
         }
@@ -177,7 +177,7 @@ impl State {
     }
 
     /// Removes and returns the waiters for `event`.
-    fn take_waiters(&mut self, event: Event) -> Vec<Arc<Signal>> {
+    fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<Signal>> {
         self.event_waiters
             .extract_if(.., |(_, awaited_event)| *awaited_event == event)
             .map(|(signal, _)| signal)
@@ -187,8 +187,9 @@ impl State {
     /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
     /// partition is idle.
     fn take_follower_waiters(&mut self) -> Vec<Arc<Signal>> {
-        let is_follower =
-            |(_, event): &mut (Arc<Signal>, Event)| matches!(event, Event::Appended | Event::ChangedWhileIdle(_));
+        let is_follower = |(_, event): &mut (Arc<Signal>, PartitionEvent)| {
+            matches!(event, PartitionEvent::Appended | PartitionEvent::ChangedWhileIdle(_))
+        };
         self.event_waiters.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
@@ -196,7 +197,7 @@ impl State {
     fn take_ready_waiters(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
         self.log.on_high_watermark(reached);
-        let mut woken = self.take_waiters(Event::RecordsVisible);
+        let mut woken = self.take_waiters(PartitionEvent::RecordsVisible);
         let readers = woken.len();
         self.commit_waiters.retain(|(awaited, signal)| {
             let waits = awaited.end > reached;
@@ -250,11 +251,11 @@ impl State {
         if self.replica.high_watermark() >= end {
             return Ok(true);
         }
-        if let Some(error) = self.log.offline() {
-            return Err(offline(error));
+        if let Some(error) = self.log.offline_error() {
+            return Err(offline_error(error));
         }
         self.check_exists()?;
-        self.replica.check(LeaderEpoch::NONE)?;
+        self.replica.check_leader_epoch(LeaderEpoch::NONE)?;
         Ok(false)
     }
 }
@@ -281,7 +282,7 @@ fn wake_all(signals: Vec<Arc<Signal>>) {
     signals.iter().for_each(|signal| signal.notify_one());
 }
 
-fn offline(error: &DiskError) -> ApiError {
+fn offline_error(error: &DiskError) -> ApiError {
     ApiError::new(ErrorCode::KafkaStorageError, format!("the log dir is offline: {error}"))
 }
 
@@ -295,7 +296,7 @@ impl Partition {
         traffic: Arc<TopicTraffic>,
     ) -> Self {
         replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
-        let state = State {
+        let state = LockedPartitionState {
             log,
             replica,
             future_log_end: None,
@@ -322,11 +323,11 @@ impl Partition {
     }
 
     /// Returns the index of the partition's log directory.
-    pub fn dir(&self) -> usize {
+    pub fn log_dir_index(&self) -> usize {
         self.dir_context.load().dir
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LockedPartitionState> {
         #[cfg(debug_assertions)]
         LOCK_COUNT.set(LOCK_COUNT.get() + 1);
         self.state.lock()
@@ -336,10 +337,10 @@ impl Partition {
         match status {
             CommitQueueStatus::NotQueued => {}
             CommitQueueStatus::Deferred => {
-                self.dir_context.load().committer.enqueue_deferred(Arc::clone(self) as Arc<dyn Commit>)
+                self.dir_context.load().committer.enqueue_deferred(Arc::clone(self) as Arc<dyn GroupCommitMember>)
             }
             CommitQueueStatus::Immediate => {
-                self.dir_context.load().committer.enqueue(Arc::clone(self) as Arc<dyn Commit>)
+                self.dir_context.load().committer.enqueue(Arc::clone(self) as Arc<dyn GroupCommitMember>)
             }
         }
     }
@@ -391,7 +392,7 @@ impl Partition {
             }
         }
         let mut moved = state.high_watermark_wakeups(before);
-        moved.waiters.extend(state.take_waiters(Event::Deleted));
+        moved.waiters.extend(state.take_waiters(PartitionEvent::Deleted));
         moved.waiters.extend(state.take_follower_waiters());
         if state.replica.leader() != known {
             // Only the leader records where an epoch starts; a follower learns it from the batches.
@@ -404,7 +405,11 @@ impl Partition {
         }
         // A newly elected leader must request the commit of the last records that it replicated, because its replica
         // fetcher no longer does so.
-        let enqueue = if is_elected { state.queue(CommitQueueStatus::Immediate) } else { CommitQueueStatus::NotQueued };
+        let enqueue = if is_elected {
+            state.raise_commit_status(CommitQueueStatus::Immediate)
+        } else {
+            CommitQueueStatus::NotQueued
+        };
         drop(state);
         self.enqueue_commit(enqueue);
         moved.notify();
@@ -412,9 +417,9 @@ impl Partition {
 
     /// Returns two values: whether the partition has too few in-sync replicas to accept acks=all, and how many records
     /// its slowest follower is behind.
-    pub fn lag(&self) -> (bool, i64) {
+    pub fn under_min_isr_and_max_lag(&self) -> (bool, i64) {
         let state = self.lock();
-        (state.replica.check_min_isr().is_err(), state.replica.lag())
+        (state.replica.check_min_isr().is_err(), state.replica.max_follower_lag())
     }
 
     /// Checks that the ISR is large enough for a write with acks=all.
@@ -475,7 +480,7 @@ impl Partition {
         self.config.store(config);
         state.log.reconfigure(log);
         let woken = if moved { state.take_ready_waiters() } else { Vec::new() };
-        let enqueue = state.queue(CommitQueueStatus::Immediate);
+        let enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
         drop(state);
         self.enqueue_commit(enqueue);
         wake_all(woken);
@@ -483,7 +488,7 @@ impl Partition {
 
     /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files, and the number of
     /// milliseconds to keep those files before releasing them.
-    pub fn delete(&self) -> (ReleasedFiles, i64) {
+    pub fn mark_deleted(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
         state.deleted = true;
         let (files, delay_ms) = (state.log.release_for_deletion(), state.log.config().file_delete_delay_ms);
@@ -502,12 +507,12 @@ impl Partition {
         drop(state);
         wake_all(woken);
         if let Some(observer) = observer.and_then(|observer| observer.upgrade()) {
-            observer.failed();
+            observer.on_log_failed();
         }
     }
 
     /// Returns the leader and its epoch, for clients that contacted the wrong node (KIP-951).
-    pub fn leader(&self) -> (NodeId, LeaderEpoch) {
+    pub fn leader_and_epoch(&self) -> (NodeId, LeaderEpoch) {
         self.lock().replica.leader()
     }
 
@@ -543,7 +548,7 @@ impl Partition {
     /// Returns `None` if there is nothing to sync, or if the partition is no longer in log directory `dir`.
     pub(crate) fn prepare_flush(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
-        if state.deleted || self.dir() != dir {
+        if state.deleted || self.log_dir_index() != dir {
             return Ok(None);
         }
         if closes { state.log.start_close() } else { state.log.start_flush() }
@@ -582,7 +587,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
     LogConfig {
         segment_bytes: config.segment_bytes,
         // Roll early enough that no record exceeds the maximum compaction lag.
-        segment_ms: if config.compact {
+        segment_ms: if config.is_compacted {
             config.segment_ms.min(config.max_compaction_lag_ms)
         } else {
             config.segment_ms
@@ -594,7 +599,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| tiering.local_retention_bytes),
         tiered: config.remote_log.is_some(),
         delete: config.delete || config.remote_log.is_some(),
-        compact: config.compact,
+        is_compacted: config.is_compacted,
         min_cleanable_ratio_ppm: config.min_cleanable_ratio_ppm,
         min_compaction_lag_ms: config.min_compaction_lag_ms,
         max_compaction_lag_ms: config.max_compaction_lag_ms,
@@ -606,7 +611,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
     }
 }
 
-impl Commit for Partition {
+impl GroupCommitMember for Partition {
     fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut state = self.lock();
         if !self.uses_committer(committer) {
@@ -622,19 +627,19 @@ impl Commit for Partition {
 
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut state = self.lock();
-        let Some(up_to) = state.log.durable_end(ticket) else { return };
+        let Some(up_to) = state.log.durable_end_offset(ticket) else { return };
         let before = state.replica.high_watermark();
         state.replica.on_durable(up_to);
         let waited = state.commit_waiters.len();
         let mut moved = state.high_watermark_wakeups(before);
         self.start_commit_delay(&mut state, waited);
-        moved.waiters.extend(state.take_waiters(Event::Durable));
+        moved.waiters.extend(state.take_waiters(PartitionEvent::Durable));
         drop(state);
         moved.notify();
         ticket.evict_from_cache();
     }
 
-    fn failed(&self, committer: &Committer, error: &DiskError) {
+    fn on_disk_failure(&self, committer: &Committer, error: &DiskError) {
         if self.uses_committer(committer) {
             self.mark_offline(error);
         }

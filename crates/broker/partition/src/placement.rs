@@ -16,11 +16,11 @@
 //! data, the replica is re-created and replicates from its leader ([`Partitions::can_recreate_replica`]).
 
 use super::{FoundPartitionDir, LeftoverFutureLog, Partitions};
-use crate::Settings;
+use crate::TopicAndLogConfig;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
-use partition_log::{Owner, owner};
+use partition_log::{Owner, read_dir_owner};
 use raft_runtime::LogDirAssigner;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ use types::{NodeId, TopicPartition, Uuid};
 #[derive(Default)]
 pub struct FoundPartitionDirs {
     /// The first directory found for each partition.
-    pub primary: BTreeMap<TopicPartition, FoundPartitionDir>,
+    pub primary_dirs: BTreeMap<TopicPartition, FoundPartitionDir>,
     /// Further directories for the same partitions, in other log directories.
     pub(crate) duplicates: Vec<(TopicPartition, FoundPartitionDir)>,
     /// Future logs that were to replace a log in another log directory.
@@ -40,7 +40,7 @@ pub struct FoundPartitionDirs {
 impl FoundPartitionDirs {
     /// Adds a partition directory.
     pub fn add(&mut self, tp: TopicPartition, found: FoundPartitionDir) {
-        match self.primary.entry(tp) {
+        match self.primary_dirs.entry(tp) {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(found)),
             std::collections::btree_map::Entry::Occupied(entry) => self.duplicates.push((entry.key().clone(), found)),
         }
@@ -77,7 +77,7 @@ impl Partitions {
     /// Ranks how well a directory matches topic `id`. Lower is better.
     fn rank_dir(&self, tp: &TopicPartition, found: &FoundPartitionDir, id: Uuid) -> u8 {
         let dir = &self.dirs[found.dir].dir;
-        match owner(dir.disk().as_ref(), &dir.partition_dir(tp).path(), id) {
+        match read_dir_owner(dir.disk().as_ref(), &dir.partition_dir(tp).path(), id) {
             Ok(Owner::Expected) => 0,
             // The error is reported when the log is opened.
             Err(_) => 1,
@@ -143,7 +143,7 @@ impl Partitions {
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
             // Send the assignment even if the metadata already names this directory, because an earlier report that the
             // replica is lost may still be on its way to the controller.
-            self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.assign(missing, id));
+            self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.queue_dir_assignment(missing, id));
             Ok(at)
         })
     }
@@ -179,9 +179,9 @@ impl Partitions {
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
     /// controller as lost, because the next startup will not know which directories existed.
     pub(super) fn mark_in_missing_dir(&self, missing: &UnopenedPartition<'_>, offline_dir: OfflineLogDirId) {
-        self.in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
+        self.partitions_in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
         if offline_dir.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
-            self.assign(missing, Uuid::LOST_DIR);
+            self.queue_dir_assignment(missing, Uuid::LOST_DIR);
         }
     }
 
@@ -190,7 +190,7 @@ impl Partitions {
     pub(super) fn pin_partially_created(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
-            self.in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
+            self.partitions_in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
         }
     }
 
@@ -199,11 +199,11 @@ impl Partitions {
         if let Some(id) =
             self.dirs[dir].dir.meta().directory_id.filter(|id| *id != missing.registration.directory_of(self.node))
         {
-            self.assign(missing, id);
+            self.queue_dir_assignment(missing, id);
         }
     }
 
-    fn assign(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {
+    fn queue_dir_assignment(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {
         self.assignments.add((missing.id, missing.tp.partition.0), directory);
     }
 }
@@ -238,7 +238,7 @@ pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
         tracing::error!(
             directory_id = directory,
             partitions = partitions.len(),
-            primary = %partitions[0],
+            primary_dirs = %partitions[0],
             "partitions are in a missing log directory; they stay offline until it is back in log.dirs, they can be \
              replicated from a new leader, or their topics are deleted"
         );
@@ -250,5 +250,5 @@ pub(crate) struct UnopenedPartition<'i> {
     pub(crate) tp: TopicPartition,
     pub(crate) id: Uuid,
     pub(crate) registration: &'i PartitionRegistration,
-    pub(crate) settings: Settings,
+    pub(crate) settings: TopicAndLogConfig,
 }

@@ -8,7 +8,7 @@ use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
 use node_context::broker_config;
 use parking_lot::Mutex;
-use partition_log::{Log, LogConfig, LogError, LogOptions, Owner, Recovery, owner};
+use partition_log::{Log, LogConfig, LogError, LogOptions, Owner, RecoveryStats, read_dir_owner};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,15 +28,15 @@ type OpenLogResult = Result<Option<(Log, bool)>, LogError>;
 
 /// The threads that preload logs, and the logs they have opened.
 pub struct Preloader {
-    workers: Arc<dyn ParallelRunner>,
+    runner: Arc<dyn ParallelRunner>,
     progress: Arc<RecoveryProgress>,
-    opened: Mutex<BTreeMap<TopicPartition, OpenLogResult>>,
+    opened_logs: Mutex<BTreeMap<TopicPartition, OpenLogResult>>,
 }
 
 impl Preloader {
-    /// Creates a preloader that opens logs on `workers` and reports to `progress`.
-    pub fn new(workers: Arc<dyn ParallelRunner>, progress: Arc<RecoveryProgress>) -> Self {
-        Self { workers, progress, opened: Mutex::default() }
+    /// Creates a preloader that opens logs on `runner` and reports to `progress`.
+    pub fn new(runner: Arc<dyn ParallelRunner>, progress: Arc<RecoveryProgress>) -> Self {
+        Self { runner, progress, opened_logs: Mutex::default() }
     }
 
     /// Returns the node's metrics.
@@ -70,7 +70,7 @@ impl Partitions {
         let next: Vec<AtomicUsize> = queues.iter().map(|_| AtomicUsize::new(0)).collect();
         let dir_of: Vec<usize> =
             (0..queues.len()).flat_map(|dir| std::iter::repeat_n(dir, threads.min(queues[dir].len()))).collect();
-        self.preloader.workers.run(dir_of.len(), &|worker| {
+        self.preloader.runner.run(dir_of.len(), &|worker| {
             let dir = dir_of[worker];
             while let Some(left) = queues[dir].get(next[dir].fetch_add(1, Ordering::Relaxed)) {
                 self.preload_log(left);
@@ -82,10 +82,10 @@ impl Partitions {
         let opened = self.open_log(&left.tp, left.id, &left.found_dir, &left.config);
         let recovery = match &opened {
             Ok(Some((_, _, recovery))) => *recovery,
-            Ok(None) | Err(_) => Recovery::default(),
+            Ok(None) | Err(_) => RecoveryStats::default(),
         };
         let opened = opened.map(|found| found.map(|(log, has_id, _)| (log, has_id)));
-        self.preloader.opened.lock().insert(left.tp.clone(), opened);
+        self.preloader.opened_logs.lock().insert(left.tp.clone(), opened);
         if !left.found_dir.is_clean_shutdown {
             self.preloader.progress.record_log_done(&recovery);
         }
@@ -118,7 +118,7 @@ impl Partitions {
         found: &FoundPartitionDir,
         config: &Arc<LogConfig>,
     ) -> OpenLogResult {
-        let preloaded = self.preloader.opened.lock().remove(tp);
+        let preloaded = self.preloader.opened_logs.lock().remove(tp);
         match preloaded {
             Some(opened) => opened,
             None => Ok(self.open_log(tp, id, found, config)?.map(|(log, has_id, _)| (log, has_id))),
@@ -131,10 +131,10 @@ impl Partitions {
         id: Uuid,
         found: &FoundPartitionDir,
         config: &Arc<LogConfig>,
-    ) -> Result<Option<(Log, bool, Recovery)>, LogError> {
+    ) -> Result<Option<(Log, bool, RecoveryStats)>, LogError> {
         let handle = &self.dirs[found.dir];
         let (disk, partition_dir) = (Arc::clone(handle.dir.disk()), handle.dir.partition_dir(tp));
-        let has_id = match owner(disk.as_ref(), &partition_dir.path(), id)? {
+        let has_id = match read_dir_owner(disk.as_ref(), &partition_dir.path(), id)? {
             Owner::Expected => true,
             Owner::Unassigned => false,
             Owner::OtherTopic(_) => return Ok(None),

@@ -36,27 +36,27 @@ impl Partitions {
     ) {
         let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
         for (_, partition) in removed {
-            let (files, delay_ms) = partition.delete();
-            self.rename_for_deletion(&partition.tp, partition.dir(), files, delay_ms, renamed);
+            let (files, delay_ms) = partition.mark_deleted();
+            self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
         }
         let unopened: Vec<_> = self.failed_to_open.lock().extract_if(.., |_, (topic_id, _)| *topic_id == id).collect();
         for (tp, (_, found)) in unopened {
             let delay_ms = self.resolve_config(config, image, &tp.topic).1.file_delete_delay_ms;
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
-        self.traffic.lock().remove(&id);
+        self.traffic_by_topic.lock().remove(&id);
         // Forget the topic's partitions in missing log directories. When such a log directory returns, their
         // directories are renamed as strays.
-        self.in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
+        self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
-        let (files, delay_ms) = partition.delete();
-        self.rename_for_deletion(&partition.tp, partition.dir(), files, delay_ms, renamed);
-        let handle = &self.dirs[partition.dir()];
+        let (files, delay_ms) = partition.mark_deleted();
+        self.rename_for_deletion(&partition.tp, partition.log_dir_index(), files, delay_ms, renamed);
+        let handle = &self.dirs[partition.log_dir_index()];
         if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
             handle.report_failure(&error);
         }
@@ -72,18 +72,18 @@ impl Partitions {
         delay_ms: i64,
         renamed: &mut UnsyncedRenames,
     ) {
-        match self.rename(tp, dir, "delete", renamed) {
+        match self.rename_with_suffix(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir].deletions.add(Deletion::for_dir(path, files, delay_ms)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }
         }
         if renamed.dir_count >= RENAMES_PER_SYNC {
-            self.sync_renamed(std::mem::take(renamed));
+            self.sync_renamed_dirs(std::mem::take(renamed));
         }
     }
 
-    fn rename(
+    fn rename_with_suffix(
         &self,
         tp: &TopicPartition,
         dir: usize,
@@ -99,7 +99,7 @@ impl Partitions {
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.
-    pub(super) fn sync_renamed(&self, renamed: UnsyncedRenames) {
+    pub(super) fn sync_renamed_dirs(&self, renamed: UnsyncedRenames) {
         for handle in renamed.dirs.into_iter().map(|dir| &self.dirs[dir]) {
             if let Err(error) = sync_names(handle) {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to sync directory renames; a crash may undo them");
@@ -121,7 +121,7 @@ impl Partitions {
         reason: &str,
         renamed: &mut UnsyncedRenames,
     ) -> Result<(), LogError> {
-        let path = self.rename(tp, dir, "stray", renamed)?;
+        let path = self.rename_with_suffix(tp, dir, "stray", renamed)?;
         tracing::warn!(partition = %tp, dir = %path.display(), reason, "renamed a stray partition directory");
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Partitions {
                 tracing::error!(partition = %tp, %error, "failed to rename a stray partition directory");
             }
         }
-        self.sync_renamed(renamed);
+        self.sync_renamed_dirs(renamed);
     }
 }
 

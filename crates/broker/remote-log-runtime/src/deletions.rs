@@ -1,6 +1,6 @@
 //! Deletion from tiered storage: single remote segments, deleted topics and orphaned objects.
 
-use super::Key;
+use super::PartitionKey;
 use super::leader_tasks::{MAX_BACKOFF, TieringBackoff, TieringWorker};
 use super::metadata_topic::leads_metadata_partition;
 use crate::error::TieringError;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{Timestamp, Uuid};
 
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The interval between scans of the entire store for objects left by deleted segments. Each scan lists all objects,
 /// which costs one request per thousand.
 const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_hours(6);
@@ -25,46 +25,47 @@ const FIRST_ORPHAN_SCAN_DELAY: Duration = Duration::from_mins(10);
 impl TieringWorker {
     /// Deletes a remote segment, complete or partial. The deletion is recorded both before and after its objects are
     /// removed.
-    pub(super) async fn delete(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
+    pub(super) async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).cloned()
         };
         let Some(segment) = segment else { return Ok(()) };
         if segment.state < SegmentState::DeleteStarted {
-            self.change(tp, &segment, SegmentState::DeleteStarted).await?;
+            self.write_segment_state(tp, &segment, SegmentState::DeleteStarted).await?;
         }
-        self.remote_logs.store.delete(tp, &segment).await.map_err(|error| error.to_string())?;
-        self.change(tp, &segment, SegmentState::DeleteFinished).await?;
-        self.manager.context.metrics.tiered_storage.deleted_segments.add(1);
+        self.remote_logs.store.delete_segment(tp, &segment).await.map_err(|error| error.to_string())?;
+        self.write_segment_state(tp, &segment, SegmentState::DeleteFinished).await?;
+        self.replica_manager.context.metrics.tiered_storage.deleted_segments.add(1);
         Ok(())
     }
 
-    async fn change(
+    async fn write_segment_state(
         &self,
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
         state: SegmentState,
     ) -> Result<(), TieringError> {
-        let (id, broker, event_time) = (segment.id, self.manager.context.node_id, self.manager.context.clock.wall());
+        let (id, broker, event_time) =
+            (segment.id, self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
         // Repeat the custom metadata in every update. It holds the location of the segment's objects, and Kafka forgets
         // it if an update omits it.
         let custom_metadata = segment.custom_metadata.clone();
-        self.write(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], None).await
+        self.write_events(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], None).await
     }
 
     /// Deletes all remote segments of a partition.
-    pub(super) async fn delete_all_segments(&self, key: Key) -> Result<(), TieringError> {
+    pub(super) async fn delete_all_segments(&self, key: PartitionKey) -> Result<(), TieringError> {
         let all = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, log)| {
             let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
-            (Arc::clone(tp), ids, log.deleted().is_some())
+            (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
         });
         let Some((tp, ids, is_marked)) = all else { return Ok(()) };
         for id in ids {
-            self.delete(&tp, id).await?;
+            self.delete_segment(&tp, id).await?;
         }
         if is_marked {
-            self.write(&tp, &[self.deletion(DeletionState::Finished)], None).await?;
+            self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None).await?;
         }
         Ok(())
     }
@@ -76,7 +77,8 @@ impl TieringWorker {
         let retention_ms =
             i64::try_from(self.config_u64("thalweg.remote.log.deleted.topic.retention.ms")).unwrap_or(i64::MAX);
         for (key, deleted) in self.deleted_partitions() {
-            let is_over = deleted.is_some_and(|at| self.manager.context.clock.wall().millis_since(at) > retention_ms);
+            let is_over =
+                deleted.is_some_and(|at| self.replica_manager.context.clock.wall().millis_since(at) > retention_ms);
             let done = match deleted {
                 None if retention_ms > 0 => self.mark_topic_deleted(key).await,
                 Some(_) if !is_over => continue,
@@ -92,7 +94,7 @@ impl TieringWorker {
                 Err(reason) => {
                     let retry_at = Instant::now() + MAX_BACKOFF;
                     self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at, time: MAX_BACKOFF });
-                    self.manager.context.metrics.tiered_storage.failures.add(1);
+                    self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
                     tracing::warn!(topic_id = %key.0, partition = key.1, %reason, "failed to clean up the remote segments of a deleted topic; retrying later");
                 }
             }
@@ -101,38 +103,39 @@ impl TieringWorker {
 
     /// Records the time at which a topic's deletion was noticed. The retention period for the topic's remote segments
     /// starts at that time.
-    async fn mark_topic_deleted(&self, key: Key) -> Result<(), TieringError> {
+    async fn mark_topic_deleted(&self, key: PartitionKey) -> Result<(), TieringError> {
         let tp = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
         let Some(tp) = tp else { return Ok(()) };
-        self.write(&tp, &[self.deletion(DeletionState::Marked)], None).await
+        self.write_events(&tp, &[self.deletion_event(DeletionState::Marked)], None).await
     }
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
-    fn deleted_partitions(&self) -> Vec<(Key, Option<Timestamp>)> {
+    fn deleted_partitions(&self) -> Vec<(PartitionKey, Option<Timestamp>)> {
         // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
         // it sees the topic, and must not mistake the topic for a deleted one.
         let settled_ms =
             2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
-        let (now, image) = (self.manager.context.clock.wall(), self.manager.context.image());
-        let origins = image.config_resources(TOPIC).filter_map(|topic| {
-            let (_, origin) = image.configs(TOPIC, topic).find(|(name, _)| *name == RestoreSource::CONFIG)?;
+        let (now, image) = (self.replica_manager.context.clock.wall(), self.replica_manager.context.image());
+        let origins = image.config_resources(TOPIC_RESOURCE_TYPE).filter_map(|topic| {
+            let (_, origin) =
+                image.configs(TOPIC_RESOURCE_TYPE, topic).find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
             Some(origin.parse::<RestoreSource>().ok()?.topic_id)
         });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.remote_logs.metadata_cache.lock();
-        let is_deleted = |key: &Key, log: &remote_log::RemoteLog| {
+        let is_deleted = |key: &PartitionKey, log: &remote_log::RemoteLog| {
             image.topics().by_id(key.0).is_none()
                 && !coming_back.contains(&key.0)
                 && log.segments().all(|segment| now.millis_since(segment.updated_at) > settled_ms)
                 && known.is_complete(*key)
                 && leads_metadata_partition(
-                    &self.manager,
+                    &self.replica_manager,
                     remote_log::metadata_partition(key.0, key.1, known.partitions),
                 )
                 && self.is_due(*key)
         };
         let deleted = known.logs.iter().filter(|(key, (_, log))| is_deleted(key, log));
-        deleted.map(|(key, (_, log))| (*key, log.deleted())).collect()
+        deleted.map(|(key, (_, log))| (*key, log.topic_deleted_at())).collect()
     }
 
     /// Periodically scans the store for objects left by deleted segments. One node does this for the cluster.
@@ -140,7 +143,7 @@ impl TieringWorker {
         let mut pause = FIRST_ORPHAN_SCAN_DELAY;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, ORPHAN_SCAN_INTERVAL)).await;
-            if !leads_metadata_partition(&self.manager, 0) {
+            if !leads_metadata_partition(&self.replica_manager, 0) {
                 continue;
             }
             match self.remove_orphans().await {
@@ -157,7 +160,7 @@ impl TieringWorker {
 
     async fn remove_orphans(&self) -> Result<usize, TieringError> {
         let mut names: Vec<String> = {
-            let listed = self.remote_logs.store.list().await.map_err(|e| e.to_string())?;
+            let listed = self.remote_logs.store.list_objects().await.map_err(|e| e.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()
         };
         // Read the metadata twice. A segment that is transferred to a restored topic during the first pass could be
@@ -169,7 +172,7 @@ impl TieringWorker {
             }
         }
         let count = names.len();
-        self.remote_logs.store.remove(names).await.map_err(|e| e.to_string())?;
+        self.remote_logs.store.delete_objects(names).await.map_err(|e| e.to_string())?;
         Ok(count)
     }
 

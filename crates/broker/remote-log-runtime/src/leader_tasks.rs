@@ -2,7 +2,7 @@
 //! offsets.
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
-use super::{Key, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager};
 use crate::error::TieringError;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
@@ -11,8 +11,8 @@ use partition::ReplicaManager;
 use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
 use remote_log::layout::Indexes;
-use remote_log::{Event, LocalLog, LocalSegment, Plan, RemoteSegment, SegmentState, TopicIdPartition};
-use remote_storage::{RemoteSegmentRef, Source};
+use remote_log::{Event, LocalLog, LocalSegment, RemoteSegment, SegmentState, TieringPlan, TopicIdPartition};
+use remote_storage::{RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -25,7 +25,7 @@ use types::Uuid;
 /// The number of partitions processed concurrently. Each may hold part of an upload in memory.
 const MAX_CONCURRENT_PARTITIONS: usize = 2;
 /// The backoff between attempts to connect to the node's own cluster.
-const RETRY: Duration = Duration::from_millis(250);
+const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// A partition's initial backoff after a failure. It doubles with each failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
@@ -49,31 +49,39 @@ pub(super) struct TieringBackoff {
 }
 
 pub(super) struct TieringWorker {
-    pub(super) manager: Arc<ReplicaManager>,
+    pub(super) replica_manager: Arc<ReplicaManager>,
     pub(super) remote_logs: Arc<RemoteLogManager>,
     pub(super) client: Client,
     topic: MetadataTopic,
-    pub(super) backoffs: RefCell<BTreeMap<Key, TieringBackoff>>,
+    pub(super) backoffs: RefCell<BTreeMap<PartitionKey, TieringBackoff>>,
 }
 
 /// Runs the tiering tasks until dropped. Must run where local tasks can be spawned.
-pub async fn run(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager>, cluster: LocalClusterAccess) {
-    let interval = manager.context.config.get_i64("remote.log.manager.task.interval.ms");
+pub async fn run(
+    replica_manager: Arc<ReplicaManager>,
+    remote_logs: Arc<RemoteLogManager>,
+    cluster: LocalClusterAccess,
+) {
+    let interval = replica_manager.context.config.get_i64("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
-    while !manager.partitions.all().iter().any(|partition| partition.is_tiered() || partition.should_delete_remote())
-        && manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
+    while !replica_manager
+        .partitions
+        .all()
+        .iter()
+        .any(|partition| partition.is_tiered() || partition.should_delete_remote())
+        && replica_manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
     }
-    let (client, topic) = open(&manager, &cluster).await;
+    let (client, topic) = connect_to_metadata_topic(&replica_manager, &cluster).await;
     tokio::task::spawn_local(consume_metadata(
-        Arc::clone(&manager),
+        Arc::clone(&replica_manager),
         Arc::clone(&remote_logs),
         client.clone(),
-        topic.partitions(),
+        topic.partition_count(),
     ));
-    let work = Rc::new(TieringWorker { manager, remote_logs, client, topic, backoffs: RefCell::default() });
+    let work = Rc::new(TieringWorker { replica_manager, remote_logs, client, topic, backoffs: RefCell::default() });
     tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
     loop {
         let went_on = work.process_due_partitions().await;
@@ -84,7 +92,7 @@ pub async fn run(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager
     }
 }
 
-async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
+async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
     let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
     let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
     let channel = ChannelOptions { client_id, security, peer_transport, ..ChannelOptions::default() };
@@ -104,7 +112,7 @@ async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client
                     tracing::warn!(%reason, "tiered storage is waiting for {}", remote_log::METADATA_TOPIC);
                     last_logged_error = reason;
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
             }
         }
     }
@@ -113,7 +121,7 @@ async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client
 impl TieringWorker {
     /// Processes every due partition once. Returns whether any has more work to do immediately.
     async fn process_due_partitions(self: &Rc<Self>) -> bool {
-        let all = self.manager.partitions.all_with_keys().into_iter();
+        let all = self.replica_manager.partitions.all_with_keys().into_iter();
         let due = all.filter(|(key, partition)| {
             (partition.is_tiered() || partition.should_delete_remote()) && self.is_due(*key) && partition.is_leader()
         });
@@ -139,12 +147,12 @@ impl TieringWorker {
         has_more
     }
 
-    pub(super) fn is_due(&self, key: Key) -> bool {
+    pub(super) fn is_due(&self, key: PartitionKey) -> bool {
         self.backoffs.borrow().get(&key).is_none_or(|paused| paused.retry_at <= Instant::now())
     }
 
     /// Runs one step for a partition, and backs off after a failure.
-    async fn step_with_backoff(&self, key: Key, partition: &Arc<Partition>) -> bool {
+    async fn step_with_backoff(&self, key: PartitionKey, partition: &Arc<Partition>) -> bool {
         match self.process_partition(key, partition).await {
             Ok(has_more) => {
                 self.backoffs.borrow_mut().remove(&key);
@@ -154,14 +162,14 @@ impl TieringWorker {
                 let before = self.backoffs.borrow().get(&key).map(|paused| paused.time);
                 let time = before.map_or(MIN_BACKOFF, |time| (2 * time).min(MAX_BACKOFF));
                 self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at: Instant::now() + time, time });
-                self.manager.context.metrics.tiered_storage.failures.add(1);
+                self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
                 tracing::warn!(partition = %partition.tp, %reason, again_in_s = time.as_secs(), "tiered storage task failed; retrying after a backoff");
                 false
             }
         }
     }
 
-    async fn process_partition(&self, key: Key, partition: &Arc<Partition>) -> Result<bool, TieringError> {
+    async fn process_partition(&self, key: PartitionKey, partition: &Arc<Partition>) -> Result<bool, TieringError> {
         if !self.remote_logs.metadata_cache.lock().is_complete(key) {
             return Ok(false);
         }
@@ -180,14 +188,20 @@ impl TieringWorker {
             let known = self.remote_logs.metadata_cache.lock();
             let none = remote_log::RemoteLog::default();
             let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            remote_log::plan(self.manager.context.clock.wall(), self.manager.context.node_id, &policy, &local, remote)
+            remote_log::plan_tiering(
+                self.replica_manager.context.clock.wall(),
+                self.replica_manager.context.node_id,
+                &policy,
+                &local,
+                remote,
+            )
         };
-        self.execute(&tp, partition, &local, plan).await
+        self.execute_plan(&tp, partition, &local, plan).await
     }
 
     /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
     /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
-    async fn restore_from_remote(&self, key: Key, partition: &Partition) -> Result<(), TieringError> {
+    async fn restore_from_remote(&self, key: PartitionKey, partition: &Partition) -> Result<(), TieringError> {
         let is_undeleted = self.adopt_segments(key, partition).await?;
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
@@ -200,8 +214,8 @@ impl TieringWorker {
             partition.on_remote_log_empty();
             return Ok(());
         };
-        let state = self.remote_logs.read_state_after(&newest).await.map_err(|error| error.to_string())?;
-        let end = newest.segment.end();
+        let state = self.remote_logs.read_state_at_segment_end(&newest).await.map_err(|error| error.to_string())?;
+        let end = newest.segment.end_offset();
         let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
         partition.restore_from_remote(end, log_start, &state.epochs, &state.producers).map_err(|e| e.to_string())?;
         match is_undeleted {
@@ -216,24 +230,25 @@ impl TieringWorker {
         Ok(())
     }
 
-    pub(super) fn topic_partition(&self, key: Key, partition: &Partition) -> Arc<TopicIdPartition> {
+    pub(super) fn topic_partition(&self, key: PartitionKey, partition: &Partition) -> Arc<TopicIdPartition> {
         let known = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
         known.unwrap_or_else(|| {
             Arc::new(TopicIdPartition { topic: partition.tp.topic.to_string(), topic_id: key.0, partition: key.1 })
         })
     }
 
-    async fn execute(
+    async fn execute_plan(
         &self,
         tp: &TopicIdPartition,
         partition: &Arc<Partition>,
         local: &LocalLog,
-        plan: Plan,
+        plan: TieringPlan,
     ) -> Result<bool, TieringError> {
         if plan.log_start > local.log_start {
             partition.request_log_start(plan.log_start);
             // Persist the log start offset first: after a crash, the log must not start at records that are gone.
-            let checkpointed = self.manager.log_dirs[partition.dir()].flusher.request_log_start_checkpoint().await;
+            let checkpointed =
+                self.replica_manager.log_dirs[partition.log_dir_index()].flusher.request_log_start_checkpoint().await;
             if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
                 return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
             }
@@ -241,7 +256,7 @@ impl TieringWorker {
             return Ok(true);
         }
         for id in plan.deletions {
-            self.delete(tp, id).await?;
+            self.delete_segment(tp, id).await?;
         }
         let Some(segment) = plan.segment_to_upload else { return self.record_definition(tp).await.map(|()| false) };
         self.upload_segment(tp, partition, local, segment).await
@@ -255,18 +270,18 @@ impl TieringWorker {
         local: &LocalLog,
         segment: LocalSegment,
     ) -> Result<bool, TieringError> {
-        let disk = self.manager.log_dirs[partition.dir()].dir.disk();
+        let disk = self.replica_manager.log_dirs[partition.log_dir_index()].dir.disk();
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition.segment_files(segment.first_offset).map_err(failed)? else { return Ok(false) };
         let SegmentIndexes { offsets, time_index: timestamp_index, producers, aborted } =
             files.read(disk.as_ref()).map_err(failed)?;
         let indexes = Indexes { offsets, timestamp_index, producers, epochs: files.epochs.into_bytes(), aborted };
-        let now = self.manager.context.clock.wall();
+        let now = self.replica_manager.context.clock.wall();
         let copy = RemoteSegment {
-            id: Uuid::random(&mut self.manager.context.secret_rng.lock()),
+            id: Uuid::random(&mut self.replica_manager.context.secret_rng.lock()),
             first_offset: segment.first_offset,
             last_offset: segment.last_offset,
-            broker: self.manager.context.node_id,
+            broker: self.replica_manager.context.node_id,
             max_timestamp: segment.max_timestamp,
             updated_at: now,
             epochs: local.epoch_history.epochs_between(segment.first_offset, segment.last_offset),
@@ -275,13 +290,13 @@ impl TieringWorker {
             state: SegmentState::CopyStarted,
             has_aborted: indexes.aborted.is_some(),
         };
-        self.write(tp, &[Event::SegmentAdded(copy.clone())], None).await?;
+        self.write_events(tp, &[Event::SegmentAdded(copy.clone())], None).await?;
         let rate_limit =
             self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
         let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
         if let Err(e) = put {
             // The partial upload's objects are deleted now or in a later pass.
-            return Err(match self.delete(tp, copy.id).await {
+            return Err(match self.delete_segment(tp, copy.id).await {
                 Ok(()) => e.to_string().into(),
                 Err(also) => format!("{e}; deleting the segment's objects also failed: {also}").into(),
             });
@@ -290,18 +305,18 @@ impl TieringWorker {
         let finished = Event::SegmentUpdated {
             id,
             broker: copy.broker,
-            event_time: self.manager.context.clock.wall(),
+            event_time: self.replica_manager.context.clock.wall(),
             custom_metadata: None,
             state,
         };
-        self.write(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
+        self.write_events(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
         if !self.remote_logs.is_uploaded(tp, id) {
             // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
             // were just uploaded. Delete them now.
-            self.remote_logs.store.delete(tp, &copy).await.map_err(|e| e.to_string())?;
+            self.remote_logs.store.delete_segment(tp, &copy).await.map_err(|e| e.to_string())?;
             return Err("another node abandoned this segment upload while it was in progress".into());
         }
-        let metrics = &self.manager.context.metrics.tiered_storage;
+        let metrics = &self.replica_manager.context.metrics.tiered_storage;
         metrics.uploaded_segments.add(1);
         metrics.uploaded_bytes.add(segment.bytes);
         tracing::debug!(partition = %partition.tp, first_offset = %segment.first_offset, last_offset = %segment.last_offset, bytes = segment.bytes, "uploaded a segment to tiered storage");
@@ -309,38 +324,49 @@ impl TieringWorker {
     }
 
     /// Writes a partition's events to the metadata topic.
-    pub(super) async fn write(
+    pub(super) async fn write_events(
         &self,
         tp: &TopicIdPartition,
         events: &[Event],
         definition: Option<&str>,
     ) -> Result<(), TieringError> {
-        self.topic.write(&self.remote_logs, tp, events, definition, self.manager.context.clock.wall().0).await
+        self.topic
+            .write_events(&self.remote_logs, tp, events, definition, self.replica_manager.context.clock.wall().0)
+            .await
     }
 
     pub(super) fn config_u64(&self, name: &str) -> u64 {
-        let value = broker_config(&self.manager.context.config, &self.manager.context.quorum.borrow_image(), name);
+        let value = broker_config(
+            &self.replica_manager.context.config,
+            &self.replica_manager.context.quorum.borrow_image(),
+            name,
+        );
         value.and_then(|value| value.parse().ok()).unwrap_or(u64::MAX)
     }
 
     fn update_metrics(&self) {
         let (mut bytes, mut waiting) = (0, 0);
-        for (key, partition) in self.manager.partitions.all_with_keys() {
+        for (key, partition) in self.replica_manager.partitions.all_with_keys() {
             if let Ok(Some((local, _))) = partition.tiering_snapshot() {
                 bytes += self.remote_logs.size_bytes(key);
                 let to = partition.remote_end_offset();
                 waiting += local.segments.iter().filter(|one| one.last_offset >= to).map(|one| one.bytes).sum::<u64>();
             }
         }
-        self.manager.context.metrics.tiered_storage.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.manager.context.metrics.tiered_storage.upload_lag_bytes.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        self.replica_manager.context.metrics.tiered_storage.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.replica_manager
+            .context
+            .metrics
+            .tiered_storage
+            .upload_lag_bytes
+            .set(i64::try_from(waiting).unwrap_or(i64::MAX));
     }
 }
 
 /// The log file of a segment being uploaded.
 struct LogFile(SegmentReader);
 
-impl Source for LogFile {
+impl UploadSource for LogFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read_at(buffer, position)
     }

@@ -32,7 +32,7 @@ pub use reads::{RemoteReadRequest, TieredRecords, delay_error_response, start_re
 pub use state::DerivedLogState;
 
 /// A partition, identified by topic ID and index.
-type Key = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
 
 /// Tiered storage of a node.
 pub struct RemoteLogManager {
@@ -54,12 +54,12 @@ pub struct RemoteLogManager {
 /// The remote log metadata read so far.
 #[derive(Default)]
 struct RemoteMetadataCache {
-    logs: BTreeMap<Key, (Arc<TopicIdPartition>, RemoteLog)>,
+    logs: BTreeMap<PartitionKey, (Arc<TopicIdPartition>, RemoteLog)>,
     /// The [`RemoteLog::deleted_end`] of each partition. It is kept even after the partition's entry in `logs` has been
     /// removed.
-    deleted_end_offsets: BTreeMap<Key, Offset>,
+    deleted_end_offsets: BTreeMap<PartitionKey, Offset>,
     /// The topic definitions from the metadata records.
-    topic_definitions: BTreeMap<Key, Box<str>>,
+    topic_definitions: BTreeMap<PartitionKey, Box<str>>,
     /// The metadata partitions that are fully loaded, meaning that they have been read up to the end offset they had
     /// when reading started.
     complete: BTreeSet<i32>,
@@ -69,7 +69,7 @@ struct RemoteMetadataCache {
 
 impl RemoteMetadataCache {
     /// Returns whether all of a partition's metadata written before this node started reading has been loaded.
-    fn is_complete(&self, key: Key) -> bool {
+    fn is_complete(&self, key: PartitionKey) -> bool {
         self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
     }
 }
@@ -85,7 +85,7 @@ impl RemoteLogManager {
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
         let Some(tiering) = config.tiered_storage.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
-        let settings = StoreSettings::read(&|name| tiering.store.get(name).cloned());
+        let settings = StoreSettings::from_config(&|name| tiering.store.get(name).cloned());
         let store = settings.and_then(|settings| match objects {
             Some(objects) => Store::with_object_store(objects, settings),
             None => Store::open(settings),
@@ -106,12 +106,12 @@ impl RemoteLogManager {
     }
 
     /// Serves remote reads on the calling thread's runtime.
-    pub fn serve_reads(&self) {
+    pub fn serve_reads_on_current_runtime(&self) {
         self.read_runtime.get_or_init(Handle::current);
     }
 
     /// Returns the total size of a partition's remote segments in bytes.
-    pub fn size_bytes(&self, key: Key) -> u64 {
+    pub fn size_bytes(&self, key: PartitionKey) -> u64 {
         let known = self.metadata_cache.lock();
         let log = known.logs.get(&key).map(|(_, log)| log);
         log.map_or(0, |log| log.segments().map(|segment| u64::from(segment.bytes)).sum())
@@ -140,7 +140,7 @@ impl RemoteLogManager {
     }
 
     /// Passes a partition its remote segments, if they are known.
-    fn update_partition(&self, key: Key, partition: &Partition) {
+    fn update_partition(&self, key: PartitionKey, partition: &Partition) {
         let known = self.metadata_cache.lock();
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();

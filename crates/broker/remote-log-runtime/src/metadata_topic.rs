@@ -39,7 +39,7 @@ impl MetadataTopic {
         let partitions = match client.refresh_topic(METADATA_TOPIC, false).await {
             Ok(topic) => topic.partitions.len(),
             Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
-                create(manager, client).await?;
+                create_metadata_topic(manager, client).await?;
                 client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len()
             }
             Err(error) => return Err(error),
@@ -58,13 +58,13 @@ impl MetadataTopic {
         Ok(new)
     }
 
-    pub(super) fn partitions(&self) -> i32 {
+    pub(super) fn partition_count(&self) -> i32 {
         self.partitions
     }
 
     /// Writes a partition's events and returns once this node has read them back, so later steps can rely on them. If
     /// `definition` is given, each record carries that topic definition.
-    pub(super) async fn write(
+    pub(super) async fn write_events(
         &self,
         remote_logs: &RemoteLogManager,
         tp: &TopicIdPartition,
@@ -73,7 +73,7 @@ impl MetadataTopic {
         now_ms: i64,
     ) -> Result<(), TieringError> {
         let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
-        let header = definition.map(|text| Header { key: TopicDefinition::HEADER, value: Some(text.as_bytes()) });
+        let header = definition.map(|text| Header { key: TopicDefinition::HEADER_KEY, value: Some(text.as_bytes()) });
         let headers = header.as_slice();
         let mut end = 0;
         let written = async {
@@ -107,7 +107,7 @@ impl MetadataTopic {
     }
 }
 
-async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> {
+async fn create_metadata_topic(manager: &ReplicaManager, client: &Client) -> Result<(), Error> {
     let Some(tiering) = &manager.context.config.tiered_storage else { return Ok(()) };
     let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let topic = NewTopic {
@@ -137,7 +137,9 @@ pub(super) async fn consume_metadata(
     // been reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
-        if let Err(error) = assign(&manager, &remote_logs, &client, &mut consumer, count, &mut ends).await {
+        if let Err(error) =
+            assign_metadata_partitions(&manager, &remote_logs, &client, &mut consumer, count, &mut ends).await
+        {
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -170,7 +172,7 @@ pub(super) async fn consume_metadata(
 /// Assigns the consumer every metadata partition that this node needs and is not reading yet.
 /// Partitions that are no longer needed stay assigned. Keeping one costs little, and if it were needed again it would
 /// have to be reread from the beginning.
-async fn assign(
+async fn assign_metadata_partitions(
     manager: &ReplicaManager,
     remote_logs: &RemoteLogManager,
     client: &Client,
@@ -215,7 +217,7 @@ fn apply_records(manager: &ReplicaManager, remote_logs: &RemoteLogManager, recor
                 let key = (tp.topic_id, tp.partition);
                 changed.insert(key);
                 remote_logs.apply_event(tp, event);
-                let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER).and_then(|(_, text)| text);
+                let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER_KEY).and_then(|(_, text)| text);
                 if let Some(text) = definition {
                     remote_logs.metadata_cache.lock().topic_definitions.insert(key, String::from_utf8_lossy(text).into());
                 }

@@ -1,12 +1,12 @@
 //! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
-use super::{Key, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager};
 use network::{FileRange, OffloadedSend, SendFile, TimerPool};
 use node_context::broker_config;
 use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
-use remote_storage::{Records, RemoteSegmentRef, RemoteStorageError};
+use remote_storage::{RemoteRecords, RemoteSegmentRef, RemoteStorageError};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub struct RemoteReadRequest {
 #[derive(Clone, Default)]
 pub struct TieredRecords {
     /// The batches.
-    pub records: Records,
+    pub records: RemoteRecords,
     /// The aborted transactions, for `read_committed` consumers.
     pub aborted: Option<Vec<TxnEntry>>,
 }
@@ -49,7 +49,7 @@ pub struct TieredRecords {
 /// Records from tiered storage that are part of a response. The connection sends them directly from the cache, because
 /// copying them for each client would take as long as fetching them from the store.
 #[derive(Debug)]
-struct CachedRemoteRecords(Records);
+struct CachedRemoteRecords(RemoteRecords);
 
 impl SendFile for CachedRemoteRecords {
     fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
@@ -66,7 +66,7 @@ impl SendFile for CachedRemoteRecords {
 }
 
 /// Returns a range of `records` for sending.
-pub fn to_file_range(records: Records, from: usize, len: usize) -> FileRange {
+pub fn to_file_range(records: RemoteRecords, from: usize, len: usize) -> FileRange {
     FileRange { file: Arc::new(CachedRemoteRecords(records)), position: from as u64, len }
 }
 
@@ -96,14 +96,14 @@ pub fn start_read(
         remote_logs.read_quota.lock().throttle_time(manager.context.clock.monotonic(), QUOTA_BURST_WINDOW, limit),
         wait_max(manager),
     );
-    Arc::clone(&remote_logs).spawn(async move {
+    Arc::clone(&remote_logs).spawn_read_task(async move {
         if !throttle_time.is_zero() {
             tokio::time::sleep(throttle_time.min(wait_max)).await;
         }
         if throttle_time > wait_max / 2 {
             return Ok(TieredRecords::default());
         }
-        let read = remote_logs.read(key, request).await?;
+        let read = remote_logs.read_records(key, request).await?;
         remote_logs.read_quota.lock().consume(read.records.len() as f64);
         Ok(read)
     })
@@ -128,15 +128,15 @@ impl RemoteLogManager {
     /// record.
     pub fn start_timestamp_lookup(
         self: &Arc<Self>,
-        key: Key,
+        key: PartitionKey,
         partition: Arc<Partition>,
         time: Timestamp,
     ) -> Result<RemoteReadHandle<Option<FoundOffset>>, ApiError> {
         let remote_logs = Arc::clone(self);
-        self.spawn(async move { remote_logs.find_time(key, &partition, time).await })
+        self.spawn_read_task(async move { remote_logs.find_time(key, &partition, time).await })
     }
 
-    pub(super) fn spawn<T: Send + 'static>(
+    pub(super) fn spawn_read_task<T: Send + 'static>(
         &self,
         reading: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     ) -> Result<RemoteReadHandle<T>, ApiError> {
@@ -164,7 +164,7 @@ impl RemoteLogManager {
     }
 
     /// Waits until a partition's remote segments are known.
-    pub(super) async fn wait_for_metadata(&self, key: Key) -> Result<(), ApiError> {
+    pub(super) async fn wait_for_metadata(&self, key: PartitionKey) -> Result<(), ApiError> {
         let mut read_to = self.consumed_offsets.subscribe();
         // This channel is also notified whenever a metadata partition has been read to its end.
         let known = async { while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {} };
@@ -174,7 +174,7 @@ impl RemoteLogManager {
 
     /// Returns the remote segment that contains `offset`, followed by all later remote segments. The later ones are
     /// needed because they may contain the markers of transactions that start in the first.
-    fn segments_from(&self, key: Key, partition: &Partition, offset: Offset) -> Vec<RemoteSegmentRef> {
+    fn segments_from(&self, key: PartitionKey, partition: &Partition, offset: Offset) -> Vec<RemoteSegmentRef> {
         let (epochs, _) = partition.epoch_history();
         let known = self.metadata_cache.lock();
         let Some((tp, log)) = known.logs.get(&key) else { return Vec::new() };
@@ -184,7 +184,7 @@ impl RemoteLogManager {
             .collect()
     }
 
-    async fn read(&self, key: Key, request: RemoteReadRequest) -> Result<TieredRecords, ApiError> {
+    async fn read_records(&self, key: PartitionKey, request: RemoteReadRequest) -> Result<TieredRecords, ApiError> {
         let RemoteReadRequest { partition, offset, bytes_max, min_one_batch, isolation } = request;
         self.wait_for_metadata(key).await?;
         let copies = self.segments_from(key, &partition, offset);
@@ -192,7 +192,7 @@ impl RemoteLogManager {
         let records = self.reader.read(first, offset, bytes_max, min_one_batch).await;
         let records = records.map_err(|error| storage_error(&error))?;
         let aborted = match isolation {
-            Isolation::ReadCommitted => Some(self.aborted(&partition, &copies, offset).await?),
+            Isolation::ReadCommitted => Some(self.read_aborted_transactions(&partition, &copies, offset).await?),
             Isolation::ReadUncommitted | Isolation::LogEnd => None,
         };
         Ok(TieredRecords { records, aborted })
@@ -201,16 +201,21 @@ impl RemoteLogManager {
     /// Returns the aborted transactions that overlap the part of the first segment in `copies` that starts at `offset`.
     /// An aborted transaction is listed in the index of the segment that contains its abort marker. That may be a later
     /// remote segment or a segment that exists only locally.
-    async fn aborted(
+    async fn read_aborted_transactions(
         &self,
         partition: &Partition,
         copies: &[RemoteSegmentRef],
         offset: Offset,
     ) -> Result<Vec<TxnEntry>, ApiError> {
-        let upper = copies[0].segment.end();
+        let upper = copies[0].segment.end_offset();
         let mut found = Vec::new();
         for copied in copies {
-            if self.reader.aborted(copied, offset, upper, &mut found).await.map_err(|e| storage_error(&e))? {
+            if self
+                .reader
+                .collect_aborted_transactions(copied, offset, upper, &mut found)
+                .await
+                .map_err(|e| storage_error(&e))?
+            {
                 return Ok(found);
             }
         }
@@ -226,7 +231,7 @@ impl RemoteLogManager {
 
     async fn find_time(
         self: Arc<Self>,
-        key: Key,
+        key: PartitionKey,
         partition: &Partition,
         time: Timestamp,
     ) -> Result<Option<FoundOffset>, ApiError> {
@@ -235,7 +240,7 @@ impl RemoteLogManager {
         let (_, local_start) = partition.epoch_history();
         let record_bytes_max = partition.max_decompressed_bytes();
         let copies = self.segments_from(key, partition, start);
-        let covered_to = copies.last().map_or(start, |last| last.segment.end());
+        let covered_to = copies.last().map_or(start, |last| last.segment.end_offset());
         for copied in copies {
             if copied.segment.first_offset >= local_start {
                 break;

@@ -1,7 +1,7 @@
 //! Reads the leader epochs and producer state stored with a remote segment. A replica that has none of the records up
 //! to the end of that segment uses this state to start its log there.
 
-use super::{Key, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager};
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
 use remote_log::{LeaderEpochHistory, RemoteLog, SegmentState, TopicIdPartition};
@@ -19,12 +19,12 @@ pub struct DerivedLogState {
 
 impl RemoteLogManager {
     /// Reads the state at the end of a remote segment.
-    pub(super) async fn read_state_after(
+    pub(super) async fn read_state_at_segment_end(
         &self,
         copied: &RemoteSegmentRef,
     ) -> Result<DerivedLogState, RemoteStorageError> {
-        let epochs = self.reader.index(copied, IndexKind::Epochs).await?;
-        let producers = self.reader.index(copied, IndexKind::Producers).await?;
+        let epochs = self.reader.read_index(copied, IndexKind::Epochs).await?;
+        let producers = self.reader.read_index(copied, IndexKind::Producers).await?;
         Ok(DerivedLogState { epochs, producers })
     }
 
@@ -36,7 +36,7 @@ impl RemoteLogManager {
     }
 
     /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.
-    pub fn segments_containing(&self, key: Key, offset: Offset) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
+    pub fn segments_containing(&self, key: PartitionKey, offset: Offset) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
         let known = self.metadata_cache.lock();
         let Some((tp, log)) = known.logs.get(&key) else { return Vec::new() };
         let holding = log.segments_containing(offset).filter_map(|segment| {
@@ -51,8 +51,8 @@ impl RemoteLogManager {
     /// Reads the state at the end of a remote segment on the remote read thread.
     pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<DerivedLogState, ApiError> {
         let remote_logs = Arc::clone(self);
-        let reading = self.spawn(async move {
-            let state = remote_logs.read_state_after(&copied).await;
+        let reading = self.spawn_read_task(async move {
+            let state = remote_logs.read_state_at_segment_end(&copied).await;
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
         })?;
         reading.await.map_err(|_| {
@@ -62,7 +62,7 @@ impl RemoteLogManager {
 
     /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
     /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
-    pub(super) fn remote_log_start(&self, key: Key, end: Offset, epochs: &[u8]) -> Offset {
+    pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
         let history = parse_epoch_checkpoint(epochs);
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();

@@ -6,7 +6,7 @@
 //! If the leader crashes between the two steps, the segment belongs to both topics until the next leader completes the
 //! transfer.
 
-use super::Key;
+use super::PartitionKey;
 use super::leader_tasks::TieringWorker;
 use crate::error::TieringError;
 use config::RestoreSource;
@@ -14,12 +14,12 @@ use partition::partition::Partition;
 use remote_log::layout::custom_metadata_referencing;
 use remote_log::{DeletionState, Event, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition};
 
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl TieringWorker {
     /// Transfers the remote segments of a deleted topic to this partition, if the partition's topic is a restore of
     /// that topic. Returns false if the topic is not a restore.
-    pub(super) async fn adopt_segments(&self, key: Key, partition: &Partition) -> Result<bool, TieringError> {
+    pub(super) async fn adopt_segments(&self, key: PartitionKey, partition: &Partition) -> Result<bool, TieringError> {
         let Some(origin) = partition.restore_source() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
         self.remote_logs.wait_for_metadata(from).await.map_err(|error| error.to_string())?;
@@ -36,7 +36,8 @@ impl TieringWorker {
         let (mut adopted, mut left) = (Vec::new(), Vec::new());
         for copy in copies {
             let change = |state, custom_metadata| {
-                let (broker, event_time) = (self.manager.context.node_id, self.manager.context.clock.wall());
+                let (broker, event_time) =
+                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
                 Event::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata, state }
             };
             if !self.remote_logs.is_uploaded(&new, copy.id) {
@@ -46,7 +47,8 @@ impl TieringWorker {
                     continue;
                 }
                 let segment_ref = custom_metadata_referencing(&old, &copy);
-                let (broker, updated_at) = (self.manager.context.node_id, self.manager.context.clock.wall());
+                let (broker, updated_at) =
+                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall());
                 let custom_metadata = Some(segment_ref.clone());
                 let state = SegmentState::CopyStarted;
                 adopted.push(Event::SegmentAdded(RemoteSegment {
@@ -60,21 +62,26 @@ impl TieringWorker {
             }
             left.extend([SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(|state| change(state, None)));
         }
-        self.write(&new, &adopted, None).await?;
-        self.write(&old, &left, None).await?;
+        self.write_events(&new, &adopted, None).await?;
+        self.write_events(&old, &left, None).await?;
         Ok(true)
     }
 
-    pub(super) fn deletion(&self, state: DeletionState) -> Event {
-        Event::Deleted { broker: self.manager.context.node_id, event_time: self.manager.context.clock.wall(), state }
+    pub(super) fn deletion_event(&self, state: DeletionState) -> Event {
+        Event::Deleted {
+            broker: self.replica_manager.context.node_id,
+            event_time: self.replica_manager.context.clock.wall(),
+            state,
+        }
     }
 
     /// Returns the topic's definition if the metadata records do not contain it yet.
     pub(super) fn unrecorded_definition(&self, tp: &TopicIdPartition) -> Option<String> {
-        let image = self.manager.context.quorum.borrow_image();
+        let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
         let first = topic.partition(0)?;
-        let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != RestoreSource::CONFIG);
+        let configs =
+            image.configs(TOPIC_RESOURCE_TYPE, topic.name()).filter(|(name, _)| *name != RestoreSource::CONFIG_NAME);
         let now = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
             // Exclude replicas that a reassignment is adding, so that the reassignment does not inflate the replication
@@ -97,7 +104,11 @@ impl TieringWorker {
         // Attach the definition to an update that repeats the newest segment's current state. Kafka treats such an
         // update as a harmless retry.
         let RemoteSegment { id, broker, updated_at: event_time, custom_metadata, state, .. } = newest;
-        self.write(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], Some(&definition))
-            .await
+        self.write_events(
+            tp,
+            &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
+            Some(&definition),
+        )
+        .await
     }
 }

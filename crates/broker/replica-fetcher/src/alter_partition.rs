@@ -1,6 +1,6 @@
 //! Sends ISR changes to the controller (AlterPartition), batching all partitions that need one.
 
-use super::Key;
+use super::PartitionKey;
 use crate::Dependencies;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
@@ -16,12 +16,12 @@ use tokio::time::Duration;
 use types::{ErrorCode, Monotonic};
 
 /// The version that includes each replica's broker epoch (KIP-903).
-const VERSION: i16 = 3;
-const TIMEOUT: Duration = Duration::from_secs(5);
+const ALTER_PARTITION_VERSION: i16 = 3;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed request.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-type PendingIsrChanges = BTreeMap<Key, (Arc<Partition>, IsrProposal)>;
+type PendingIsrChanges = BTreeMap<PartitionKey, (Arc<Partition>, IsrProposal)>;
 
 /// The ISR changes waiting to be sent to the controller. There is at most one per partition, because a partition's next
 /// change depends on the outcome of the previous one.
@@ -35,7 +35,7 @@ impl AlterPartitionQueue {
     /// Queues an ISR change for the partition, if one is due.
     pub fn maybe_propose(
         &self,
-        key: Key,
+        key: PartitionKey,
         partition: &Arc<Partition>,
         image: &MetadataImage,
         now: Monotonic,
@@ -48,7 +48,7 @@ impl AlterPartitionQueue {
     }
 
     /// Queues proposals for the next request, unless newer ones exist.
-    fn enqueue(&self, proposals: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrProposal))>) {
+    fn enqueue(&self, proposals: impl IntoIterator<Item = (PartitionKey, (Arc<Partition>, IsrProposal))>) {
         let mut waiting = self.proposals.lock();
         for (key, proposal) in proposals {
             if waiting.get(&key).is_none_or(|(_, known)| known.partition_epoch < proposal.1.partition_epoch) {
@@ -68,7 +68,12 @@ pub(super) async fn run(deps: Arc<Dependencies>) {
             in_sync.pending_notify.notified().await;
             continue;
         }
-        match deps.context.controller.send_request(VERSION, &request(&deps, &proposals), TIMEOUT).await {
+        match deps
+            .context
+            .controller
+            .send_request(ALTER_PARTITION_VERSION, &build_request(&deps, &proposals), REQUEST_TIMEOUT)
+            .await
+        {
             Ok(response) if response.error_code == ErrorCode::None.code() => handle_response(&proposals, &response),
             Ok(_) | Err(_) => {
                 // It is unknown whether the change was applied. A retry gets the answer from the controller.
@@ -79,7 +84,7 @@ pub(super) async fn run(deps: Arc<Dependencies>) {
     }
 }
 
-fn request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
+fn build_request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
     let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
     let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
     let mut topics: Vec<TopicData> = Vec::new();

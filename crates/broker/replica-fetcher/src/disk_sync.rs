@@ -46,9 +46,14 @@ impl FetcherCommitState {
 
     /// Waits until the partitions replicated from `leader` have nothing left to sync, using one group commit per log
     /// directory.
-    pub(super) async fn wait(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
+    pub(super) async fn wait_until_synced(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
         let is_same_leader = self.last_leader.replace(leader) == leader;
-        wait(deps, partitions, if is_same_leader { self.sync_mode } else { FollowerSyncMode::CommittersOnly }).await;
+        wait_until_synced(
+            deps,
+            partitions,
+            if is_same_leader { self.sync_mode } else { FollowerSyncMode::CommittersOnly },
+        )
+        .await;
     }
 }
 
@@ -62,11 +67,11 @@ pub(super) fn exceeds_unsynced_limit<'a>(
 }
 
 /// Waits until `partitions` have nothing left to sync.
-pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: FollowerSyncMode) {
+pub(super) async fn wait_until_synced(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: FollowerSyncMode) {
     let signal = Arc::new(Signal::default());
     loop {
         let mut group = CommitGroup::default();
-        signal.wake_after(partitions.len());
+        signal.wake_after_notifications(partitions.len());
         let mut waits = 0;
         for partition in partitions {
             match partition.wait_durable(&signal, &mut group) {
@@ -77,7 +82,7 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
         if waits == 0 {
             return;
         }
-        match &deps.manager.log_dirs[..] {
+        match &deps.replica_manager.log_dirs[..] {
             [handle] if syncs == FollowerSyncMode::InlineAllowed => {
                 let sync = |tickets: &[PendingLogSync]| {
                     sync_group_commit(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
@@ -97,19 +102,19 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
 #[cfg(test)]
 mod tests {
     use super::exceeds_unsynced_limit;
-    use log_dirs::{Commit, Committer};
+    use log_dirs::{Committer, GroupCommitMember};
     use partition_log::{DiskError, PendingLogSync};
     use std::sync::Arc;
     use test_util::ManualClock;
 
     struct NoopCommitHooks;
 
-    impl Commit for NoopCommitHooks {
+    impl GroupCommitMember for NoopCommitHooks {
         fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
             Ok(None)
         }
         fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {}
-        fn failed(&self, _: &Committer, _: &DiskError) {}
+        fn on_disk_failure(&self, _: &Committer, _: &DiskError) {}
     }
 
     #[test]

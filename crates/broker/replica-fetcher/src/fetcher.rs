@@ -11,7 +11,7 @@
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
-use super::{Key, ReplicationRole, disk_sync};
+use super::{PartitionKey, ReplicationRole, disk_sync};
 use crate::Dependencies;
 use network::{Address, PeerError, PeerRequest, PeerTransport};
 use parking_lot::Mutex;
@@ -44,18 +44,18 @@ const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 /// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
 pub(super) struct FetcherMailbox {
-    changes: Mutex<BTreeMap<Key, Option<Arc<Partition>>>>,
+    changes: Mutex<BTreeMap<PartitionKey, Option<Arc<Partition>>>>,
     change_notify: Notify,
 }
 
 impl FetcherMailbox {
     /// Adds a partition, or makes the fetcher re-evaluate it.
-    pub(super) fn add(&self, key: Key, partition: Arc<Partition>) {
+    pub(super) fn add(&self, key: PartitionKey, partition: Arc<Partition>) {
         self.changes.lock().insert(key, Some(partition));
         self.change_notify.notify_one();
     }
 
-    pub(super) fn remove(&self, key: Key) {
+    pub(super) fn remove(&self, key: PartitionKey) {
         self.changes.lock().insert(key, None);
         self.change_notify.notify_one();
     }
@@ -112,11 +112,11 @@ pub(super) struct Fetcher {
     leader: NodeId,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
-    partitions: BTreeMap<Key, PartitionFetchState>,
+    partitions: BTreeMap<PartitionKey, PartitionFetchState>,
     /// The partitions whose fetch position may differ from the session's.
-    changed: BTreeSet<Key>,
+    changed_partitions: BTreeSet<PartitionKey>,
     /// The partitions that are still in the session but are no longer fetched.
-    forgotten: BTreeSet<Key>,
+    forgotten_partitions: BTreeSet<PartitionKey>,
     session: (i32, i32),
     /// The bytes appended since the fetcher last waited for background commits.
     unsynced_bytes: usize,
@@ -129,8 +129,18 @@ impl Fetcher {
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let (partitions, changed, forgotten) = Default::default();
-        Self { deps, leader, mailbox, commit_state, partitions, changed, forgotten, session: (0, 0), unsynced_bytes: 0 }
+        let (partitions, changed_partitions, forgotten_partitions) = Default::default();
+        Self {
+            deps,
+            leader,
+            mailbox,
+            commit_state,
+            partitions,
+            changed_partitions,
+            forgotten_partitions,
+            session: (0, 0),
+            unsynced_bytes: 0,
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -166,9 +176,9 @@ impl Fetcher {
                             backoff: INITIAL_BACKOFF,
                         },
                     );
-                    self.changed.insert(key);
+                    self.changed_partitions.insert(key);
                 }
-                None if session_position.is_some() => drop(self.forgotten.insert(key)),
+                None if session_position.is_some() => drop(self.forgotten_partitions.insert(key)),
                 None => {}
             }
         }
@@ -178,37 +188,40 @@ impl Fetcher {
     /// disk. Unsynced records may come from the last fetch, from another fetcher, or from a time when this node was the
     /// leader.
     async fn wait_for_commits(&self) {
-        let partitions =
-            self.changed.iter().filter_map(|key| self.partitions.get(key)).map(|followed| &followed.partition);
+        let partitions = self
+            .changed_partitions
+            .iter()
+            .filter_map(|key| self.partitions.get(key))
+            .map(|followed| &followed.partition);
         let is_behind =
             |partition: &&Arc<Partition>| partition.fetch_position().is_some_and(|copied| copied.next < copied.log_end);
         let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
         if !behind.is_empty() {
-            self.commit_state.wait(&self.deps, self.leader, &behind).await;
+            self.commit_state.wait_until_synced(&self.deps, self.leader, &behind).await;
         }
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
-    async fn wait_for_background_commits(&self, to_fetch: &[(Key, FetchPosition)]) {
+    async fn wait_for_background_commits(&self, to_fetch: &[(PartitionKey, FetchPosition)]) {
         let partitions = to_fetch.iter().filter_map(|(key, _)| Some(&self.partitions.get(key)?.partition));
         let unsynced: Vec<Arc<Partition>> =
             partitions.filter(|partition| partition.has_unsynced_records()).cloned().collect();
         if !unsynced.is_empty() {
-            disk_sync::wait(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
+            disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
         }
     }
 
     /// Returns when the earliest partition pause ends. A paused partition stays in the changed set.
     fn next_resume_time(&self) -> Option<Instant> {
-        self.changed.iter().filter_map(|key| self.partitions.get(key)?.paused_until).min()
+        self.changed_partitions.iter().filter_map(|key| self.partitions.get(key)?.paused_until).min()
     }
 
     /// Returns the partitions to add to or update in the session, with their fetch positions.
-    fn session_updates(&mut self) -> Vec<(Key, FetchPosition)> {
+    fn session_updates(&mut self) -> Vec<(PartitionKey, FetchPosition)> {
         let now = Instant::now();
         let mut to_fetch = Vec::new();
-        let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten);
-        self.changed.retain(|key| {
+        let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten_partitions);
+        self.changed_partitions.retain(|key| {
             let Some(one) = followed.get_mut(key) else { return false };
             if one.paused_until.is_some_and(|until| until <= now) {
                 one.paused_until = throttle_delay(deps, &one.partition).map(|wait| now + wait);
@@ -236,23 +249,23 @@ impl Fetcher {
     /// Makes the next fetch a full one. It carries the old session ID, so that the leader closes that session.
     fn reset_session(&mut self) {
         self.session.1 = 0;
-        self.forgotten.clear();
+        self.forgotten_partitions.clear();
         for (key, followed) in &mut self.partitions {
             followed.session_position = None;
-            self.changed.insert(*key);
+            self.changed_partitions.insert(*key);
         }
     }
 
     /// Sends one fetch and processes its response. Returns false if the session has ended.
-    async fn fetch_once(&mut self, to_fetch: &[(Key, FetchPosition)]) -> bool {
+    async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else { return false };
-        let request = self.request(to_fetch);
+        let request = self.build_request(to_fetch);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
         let Ok(in_flight) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
-            self.deps.manager.log_dirs.iter().map(|dir| &*dir.committer),
+            self.deps.replica_manager.log_dirs.iter().map(|dir| &*dir.committer),
         ) {
             self.wait_for_background_commits(to_fetch).await;
             self.unsynced_bytes = 0;
@@ -283,7 +296,7 @@ impl Fetcher {
         true
     }
 
-    fn request(&mut self, to_fetch: &[(Key, FetchPosition)]) -> FetchRequest<'static> {
+    fn build_request(&mut self, to_fetch: &[(PartitionKey, FetchPosition)]) -> FetchRequest<'static> {
         let number = |name: &str| i32::try_from(self.deps.context.config.get_i64(name)).unwrap_or(i32::MAX);
         let partition_max_bytes = number("replica.fetch.max.bytes");
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
@@ -305,11 +318,9 @@ impl Fetcher {
                 }
             }
         }
-        let forgotten = std::mem::take(&mut self.forgotten).into_iter().map(|(topic_id, index)| ForgottenTopic {
-            topic_id,
-            partitions: vec![index],
-            ..ForgottenTopic::default()
-        });
+        let forgotten = std::mem::take(&mut self.forgotten_partitions)
+            .into_iter()
+            .map(|(topic_id, index)| ForgottenTopic { topic_id, partitions: vec![index], ..ForgottenTopic::default() });
         FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.deps.context.node_id.0,
@@ -331,7 +342,7 @@ impl Fetcher {
     fn process_response(
         &mut self,
         response: &FetchResponse<'_>,
-        outcomes: &mut Vec<(Key, LeaderEpoch, FetchOutcome)>,
+        outcomes: &mut Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>,
     ) -> Result<(), ErrorCode> {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
@@ -360,7 +371,7 @@ impl Fetcher {
 
     fn process_partition(
         &self,
-        key: Key,
+        key: PartitionKey,
         partition: &Arc<Partition>,
         position: FetchPosition,
         data: &PartitionData<'_>,
@@ -403,23 +414,23 @@ impl Fetcher {
     }
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
-    async fn handle_outcomes(&mut self, outcomes: Vec<(Key, LeaderEpoch, FetchOutcome)>) {
+    async fn handle_outcomes(&mut self, outcomes: Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>) {
         let mut starts = BTreeSet::new();
         for (key, epoch, outcome) in outcomes {
             let Some(partition) = self.partitions.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
                 continue;
             };
-            self.changed.insert(key);
+            self.changed_partitions.insert(key);
             let settled = match outcome {
                 FetchOutcome::LogStartAdvanced => {
-                    starts.insert(partition.dir());
+                    starts.insert(partition.log_dir_index());
                     continue;
                 }
                 FetchOutcome::Appended { bytes, contains_log_start } => {
                     self.unsynced_bytes += bytes;
                     self.throttle(key, &partition, bytes);
                     if contains_log_start || partition.has_pending_log_start() {
-                        starts.insert(partition.dir());
+                        starts.insert(partition.log_dir_index());
                     }
                     continue;
                 }
@@ -440,23 +451,24 @@ impl Fetcher {
         // Checkpoint the new log start offsets before the next fetch. That fetch reports them to the leader, where a
         // DeleteRecords request may be waiting for them.
         for dir in starts {
-            let _checkpoint_result = self.deps.manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
+            let _checkpoint_result =
+                self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
         }
     }
 
     /// Pauses a partition for as long as the follower replication throttle requires.
-    fn throttle(&mut self, key: Key, partition: &Partition, bytes: usize) {
+    fn throttle(&mut self, key: PartitionKey, partition: &Partition, bytes: usize) {
         if throttle_delay(&self.deps, partition).is_none() {
             return;
         }
-        self.deps.replicas.throttle.count(ReplicationRole::Follower, self.deps.context.clock.monotonic(), bytes);
+        self.deps.replicas.throttle.record_bytes(ReplicationRole::Follower, self.deps.context.clock.monotonic(), bytes);
         if let Some(wait) = throttle_delay(&self.deps, partition).filter(|wait| !wait.is_zero()) {
             self.pause(key, wait);
         }
     }
 
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
-    fn back_off(&mut self, key: Key) {
+    fn back_off(&mut self, key: PartitionKey) {
         let Some(followed) = self.partitions.get_mut(&key) else { return };
         let time = followed.backoff;
         followed.backoff = MAX_BACKOFF.min(time * 2);
@@ -464,11 +476,11 @@ impl Fetcher {
     }
 
     /// Removes a partition from the session for `time`.
-    fn pause(&mut self, key: Key, time: Duration) {
+    fn pause(&mut self, key: PartitionKey, time: Duration) {
         if let Some(followed) = self.partitions.get_mut(&key) {
             followed.paused_until = Some(Instant::now() + time);
             if followed.session_position.take().is_some() {
-                self.forgotten.insert(key);
+                self.forgotten_partitions.insert(key);
             }
         }
     }
@@ -477,8 +489,13 @@ impl Fetcher {
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
 fn throttle_delay(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
     let (image, now) = (deps.context.quorum.borrow_image(), deps.context.clock.monotonic());
-    let wait =
-        deps.replicas.throttle.wait(ReplicationRole::Follower, &image, &partition.tp, deps.context.node_id, now)?;
+    let wait = deps.replicas.throttle.required_delay(
+        ReplicationRole::Follower,
+        &image,
+        &partition.tp,
+        deps.context.node_id,
+        now,
+    )?;
     Some(wait.min(MAX_THROTTLE_DELAY))
 }
 

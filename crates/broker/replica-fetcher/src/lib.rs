@@ -27,24 +27,24 @@ use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
-pub use throttle::{ReplicationRole, Throttle};
+pub use throttle::{ReplicationRole, ReplicationThrottle};
 
 /// A partition, identified by topic ID and index.
-type Key = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
 
 /// The subsystems that the tasks of the replication thread share.
 struct Dependencies {
     context: Arc<NodeContext>,
-    manager: Arc<ReplicaManager>,
-    replicas: Arc<Replicas>,
+    replica_manager: Arc<ReplicaManager>,
+    replicas: Arc<ReplicationManager>,
     remote_logs: Option<Arc<RemoteLogManager>>,
 }
 
 /// The replication state of the partitions that this node follows and leads.
-pub struct Replicas {
+pub struct ReplicationManager {
     node: NodeId,
     /// The leader that each partition is fetched from.
-    leader_by_partition: Mutex<BTreeMap<Key, NodeId>>,
+    leader_by_partition: Mutex<BTreeMap<PartitionKey, NodeId>>,
     /// The partition changes for each leader's fetcher.
     mailboxes: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
     /// Notified when a leader is added.
@@ -54,14 +54,14 @@ pub struct Replicas {
     /// The connections to leaders.
     pub peers: Arc<dyn PeerTransport>,
     /// The replication quotas (KIP-73).
-    pub throttle: Throttle,
+    pub throttle: ReplicationThrottle,
 }
 
-impl Replicas {
+impl ReplicationManager {
     /// Creates the state of a node that follows no leader yet.
     pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
         let (leader_by_partition, mailboxes, has_new, isr_changes) = Default::default();
-        let (node, throttle) = (NodeId(config.node_id), Throttle::new(config));
+        let (node, throttle) = (NodeId(config.node_id), ReplicationThrottle::new(config));
         Arc::new(Self { node, leader_by_partition, mailboxes, has_new, isr_changes, peers, throttle })
     }
 
@@ -80,13 +80,18 @@ impl Replicas {
             for (index, registration) in topic.partitions_from(0) {
                 let follows = registration.replicas.contains(&self.node) && registration.leader != self.node;
                 let leader = Some(registration.leader).filter(|leader| follows && *leader != NodeId::NONE);
-                self.assign((*id, index), leader, || find(*id, index));
+                self.assign_to_fetcher((*id, index), leader, || find(*id, index));
             }
         }
     }
 
     /// Assigns a partition to the fetcher for `leader`, or stops fetching it if `None`.
-    fn assign(&self, key: Key, leader: Option<NodeId>, partition: impl FnOnce() -> Option<Arc<Partition>>) {
+    fn assign_to_fetcher(
+        &self,
+        key: PartitionKey,
+        leader: Option<NodeId>,
+        partition: impl FnOnce() -> Option<Arc<Partition>>,
+    ) {
         let mut copied = self.leader_by_partition.lock();
         // Fast path: the partition is not being fetched and does not need to be. This is the common case, because most
         // partitions have only one replica.
@@ -94,22 +99,24 @@ impl Replicas {
             return;
         }
         let before = copied.remove(&key);
-        if let Some(line) = before.filter(|before| Some(*before) != leader).map(|before| self.mailbox(before)) {
+        if let Some(line) =
+            before.filter(|before| Some(*before) != leader).map(|before| self.mailbox_for_leader(before))
+        {
             line.remove(key);
         }
         if let Some((leader, partition)) = leader.zip(partition()) {
             copied.insert(key, leader);
-            self.mailbox(leader).add(key, partition);
+            self.mailbox_for_leader(leader).add(key, partition);
         }
     }
 
     fn remove_topic(&self, id: Uuid) {
-        let removed: Vec<(Key, NodeId)> =
+        let removed: Vec<(PartitionKey, NodeId)> =
             self.leader_by_partition.lock().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
-        removed.into_iter().for_each(|(key, leader)| self.mailbox(leader).remove(key));
+        removed.into_iter().for_each(|(key, leader)| self.mailbox_for_leader(leader).remove(key));
     }
 
-    fn mailbox(&self, leader: NodeId) -> Arc<FetcherMailbox> {
+    fn mailbox_for_leader(&self, leader: NodeId) -> Arc<FetcherMailbox> {
         let mut lines = self.mailboxes.lock();
         let line = lines.entry(leader).or_insert_with(|| {
             self.has_new.notify_one();
@@ -122,12 +129,16 @@ impl Replicas {
     /// spawned.
     pub async fn run(
         self: Arc<Self>,
-        manager: Arc<ReplicaManager>,
+        replica_manager: Arc<ReplicaManager>,
         remote_logs: Option<Arc<RemoteLogManager>>,
         syncs: FollowerSyncMode,
     ) {
-        let deps =
-            Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, remote_logs });
+        let deps = Arc::new(Dependencies {
+            context: Arc::clone(&replica_manager.context),
+            replica_manager,
+            replicas: self,
+            remote_logs,
+        });
         let _panic_guard = deps.context.halt.panic_guard("replication");
         deps.replicas.peers.use_current_runtime();
         tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));

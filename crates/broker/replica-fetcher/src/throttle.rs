@@ -13,7 +13,7 @@ use std::time::Duration;
 use types::{Monotonic, NodeId, TopicPartition};
 
 /// The config resource type for topics.
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 /// The node's role in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,26 +36,26 @@ impl ReplicationRole {
 /// The replication quota for either the leader or the follower role, in bytes per second, and the recently measured
 /// rate.
 #[derive(Default)]
-struct Limit {
+struct ReplicationQuota {
     quota: Option<f64>,
     rate: Rate,
 }
 
 /// A node's leader and follower replication throttles.
-pub struct Throttle {
+pub struct ReplicationThrottle {
     node: NodeId,
     window: Window,
-    leader: Mutex<Limit>,
-    follower: Mutex<Limit>,
+    leader: Mutex<ReplicationQuota>,
+    follower: Mutex<ReplicationQuota>,
 }
 
-impl Throttle {
+impl ReplicationThrottle {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let window = quota_window(config, "replication.");
         Self { node: NodeId(config.node_id), window, leader: Mutex::default(), follower: Mutex::default() }
     }
 
-    fn limit_for(&self, side: ReplicationRole) -> &Mutex<Limit> {
+    fn quota_for(&self, side: ReplicationRole) -> &Mutex<ReplicationQuota> {
         match side {
             ReplicationRole::Leader => &self.leader,
             ReplicationRole::Follower => &self.follower,
@@ -66,13 +66,13 @@ impl Throttle {
     pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
         for side in [ReplicationRole::Leader, ReplicationRole::Follower] {
             let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
-            self.limit_for(side).lock().quota =
+            self.quota_for(side).lock().quota =
                 set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
         }
     }
 
     /// Returns how long replication of a partition to `follower` must wait, or `None` if no throttle applies.
-    pub fn wait(
+    pub fn required_delay(
         &self,
         side: ReplicationRole,
         image: &MetadataImage,
@@ -80,7 +80,7 @@ impl Throttle {
         follower: NodeId,
         now: Monotonic,
     ) -> Option<Duration> {
-        let mut limit = self.limit_for(side).lock();
+        let mut limit = self.quota_for(side).lock();
         let quota = limit.quota?;
         if !self.applies_to(side, image, partition, follower) {
             return None;
@@ -89,8 +89,8 @@ impl Throttle {
     }
 
     /// Records bytes replicated for a throttled partition.
-    pub fn count(&self, side: ReplicationRole, now: Monotonic, bytes: usize) {
-        self.limit_for(side).lock().rate.record(now, self.window, bytes as f64);
+    pub fn record_bytes(&self, side: ReplicationRole, now: Monotonic, bytes: usize) {
+        self.quota_for(side).lock().rate.record(now, self.window, bytes as f64);
     }
 
     fn applies_to(
@@ -106,7 +106,8 @@ impl Throttle {
             return false;
         }
         let name = format!("{}.replication.throttled.replicas", side.name());
-        let set = image.configs(TOPIC, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
+        let set =
+            image.configs(TOPIC_RESOURCE_TYPE, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
         let local_entry = format!("{index}:{}", self.node);
         config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == local_entry)
     }
@@ -115,7 +116,7 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::ReplicationRole;
-    use super::Throttle;
+    use super::ReplicationThrottle;
     use config::{NodeConfig, Properties};
     use metadata::{MetadataChanges, MetadataImage};
     use protocol::messages::config_record::ConfigRecord;
@@ -123,7 +124,7 @@ mod tests {
     use protocol::messages::topic_record::TopicRecord;
     use types::{Monotonic, NodeId, TopicPartition, Uuid};
 
-    fn config(kind: i8, name: &'static str, key: &'static str, value: &'static str) -> ConfigRecord<'static> {
+    fn config_record(kind: i8, name: &'static str, key: &'static str, value: &'static str) -> ConfigRecord<'static> {
         ConfigRecord {
             resource_type: kind,
             resource_name: name.into(),
@@ -148,21 +149,22 @@ mod tests {
             leader: 1,
             ..PartitionRecord::default()
         };
-        let rate = config(4, "1", "leader.replication.throttled.rate", "1000");
-        let replicas = config(2, "t", "leader.replication.throttled.replicas", "0:1");
+        let rate = config_record(4, "1", "leader.replication.throttled.rate", "1000");
+        let replicas = config_record(2, "t", "leader.replication.throttled.replicas", "0:1");
         for record in [topic.into(), partition.into(), rate.into(), replicas.into()] {
             image.apply(&record, &mut MetadataChanges::default());
         }
-        let throttle = Throttle::new(&node);
+        let throttle = ReplicationThrottle::new(&node);
         throttle.reconfigure(&node, &image);
         let t0 = TopicPartition::new("t", 0);
-        let wait = |follower| throttle.wait(ReplicationRole::Leader, &image, &t0, NodeId(follower), Monotonic(0));
+        let wait =
+            |follower| throttle.required_delay(ReplicationRole::Leader, &image, &t0, NodeId(follower), Monotonic(0));
         assert!(wait(3).is_some_and(|wait| wait.is_zero()));
-        throttle.count(ReplicationRole::Leader, Monotonic(0), 100_000);
+        throttle.record_bytes(ReplicationRole::Leader, Monotonic(0), 100_000);
         assert!(wait(3).is_some_and(|wait| !wait.is_zero()));
         assert_eq!(wait(2), None, "an in-sync replica should not be throttled");
         assert_eq!(
-            throttle.wait(ReplicationRole::Follower, &image, &t0, NodeId(3), Monotonic(0)),
+            throttle.required_delay(ReplicationRole::Follower, &image, &t0, NodeId(3), Monotonic(0)),
             None,
             "nothing should be throttled without a configured rate"
         );

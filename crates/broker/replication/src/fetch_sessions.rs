@@ -18,7 +18,7 @@ const FINAL_EPOCH: i32 = -1;
 /// number of sessions.
 pub const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// How long a session is safe from eviction.
-const EVICTION_AGE_MS: i64 = 120_000;
+const MIN_EVICTION_AGE_MS: i64 = 120_000;
 
 /// A topic as identified in a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +57,7 @@ pub struct SessionRequest {
     /// Partitions that are new or changed.
     pub partitions: Vec<(PartitionKey, PartitionRequest)>,
     /// Partitions to remove from the session.
-    pub forgotten: Vec<PartitionKey>,
+    pub forgotten_partitions: Vec<PartitionKey>,
     /// Whether topics are identified by ID.
     pub uses_topic_ids: bool,
 }
@@ -76,7 +76,7 @@ pub enum FetchKind {
 impl FetchKind {
     /// Returns the session ID, if there is one.
     #[must_use]
-    pub fn session(self) -> Option<i32> {
+    pub fn session_id(self) -> Option<i32> {
         match self {
             FetchKind::Sessionless => None,
             FetchKind::Full(id) | FetchKind::Incremental(id) => Some(id),
@@ -86,7 +86,7 @@ impl FetchKind {
 
 /// The part of a partition's response that determines whether it has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct PartitionResponseSummary {
     /// The high watermark.
     pub high_watermark: i64,
     /// The log start offset.
@@ -125,7 +125,7 @@ struct Session {
 }
 
 impl Session {
-    fn add(&mut self, key: PartitionKey, request: PartitionRequest) {
+    fn add_partition(&mut self, key: PartitionKey, request: PartitionRequest) {
         let at = match self.index.get(&key) {
             Some(at) => *at,
             None => {
@@ -218,7 +218,7 @@ impl FetchSessions {
                 let partitions = session.partitions.len();
                 self.remove(request.session_id, partitions);
             }
-            let session_id = if request.epoch == 0 { self.open(now, &request) } else { None };
+            let session_id = if request.epoch == 0 { self.create_session(now, &request) } else { None };
             return Ok((session_id.map_or(FetchKind::Sessionless, FetchKind::Full), request.partitions));
         }
         let session = self.sessions.get_mut(&request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -229,7 +229,7 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.partitions.len();
-        session.remove_partitions(&request.forgotten);
+        session.remove_partitions(&request.forgotten_partitions);
         // Counting which requested partitions are new takes time, so do it only if the request might exceed the
         // remaining capacity.
         let remaining = self.max_partitions - (self.cached_partitions - before) - session.partitions.len();
@@ -239,7 +239,7 @@ impl FetchSessions {
             self.remove(request.session_id, before);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        request.partitions.into_iter().for_each(|(key, partition)| session.add(key, partition));
+        request.partitions.into_iter().for_each(|(key, partition)| session.add_partition(key, partition));
         self.cached_partitions = self.cached_partitions - before + session.partitions.len();
         if session.partitions.is_empty() {
             self.sessions.remove(&request.session_id);
@@ -251,14 +251,14 @@ impl FetchSessions {
         Ok((FetchKind::Incremental(request.session_id), session.partitions_to_read(now)))
     }
 
-    fn open(&mut self, now: Monotonic, request: &SessionRequest) -> Option<i32> {
+    fn create_session(&mut self, now: Monotonic, request: &SessionRequest) -> Option<i32> {
         let requested = request.partitions.len();
         if self.max_sessions == 0 || requested > self.max_partitions {
             return None;
         }
         while self.sessions.len() >= self.max_sessions || self.cached_partitions + requested > self.max_partitions {
             let (id, oldest) = self.sessions.iter().min_by_key(|(_, session)| session.last_used)?;
-            if oldest.last_used.plus_millis(EVICTION_AGE_MS) > now {
+            if oldest.last_used.plus_millis(MIN_EVICTION_AGE_MS) > now {
                 return None;
             }
             let (id, partitions) = (*id, oldest.partitions.len());
@@ -279,7 +279,7 @@ impl FetchSessions {
             start: 0,
             active: None,
         };
-        request.partitions.iter().for_each(|(key, partition)| session.add(key.clone(), *partition));
+        request.partitions.iter().for_each(|(key, partition)| session.add_partition(key.clone(), *partition));
         self.cached_partitions += session.partitions.len();
         self.sessions.insert(id, session);
         Some(id)
@@ -324,7 +324,11 @@ impl FetchSessions {
     }
 
     /// Records the response that is about to be sent, and returns for each partition whether it must be included.
-    pub fn record_response(&mut self, kind: FetchKind, responses: &[(PartitionKey, Fetched)]) -> Vec<bool> {
+    pub fn record_response(
+        &mut self,
+        kind: FetchKind,
+        responses: &[(PartitionKey, PartitionResponseSummary)],
+    ) -> Vec<bool> {
         let (id, full) = match kind {
             FetchKind::Sessionless => return vec![true; responses.len()],
             FetchKind::Full(id) => (id, true),

@@ -8,6 +8,6 @@ mod replica;
 
 pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
-    FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic,
+    FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
 };
 pub use replica::{DisabledSafetyChecks, Follower, Isolation, IsrProposal, LeaderAndIsr, Replica};

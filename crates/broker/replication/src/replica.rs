@@ -95,7 +95,7 @@ struct FollowerProgress {
     /// The most recent time at which the follower was caught up with the leader's log end offset.
     last_caught_up: Monotonic,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
-    last_fetch: (Offset, Monotonic),
+    last_fetch_log_end_and_time: (Offset, Monotonic),
 }
 
 /// The other replicas of a partition.
@@ -134,7 +134,7 @@ pub struct Replica {
     /// The value of `min.insync.replicas`. While the ISR is smaller than this, the high watermark does not advance. The
     /// value is capped at the replication factor when it is used.
     isr_min: u32,
-    fsync: bool,
+    requires_fsync: bool,
     disabled_checks: DisabledSafetyChecks,
     log_end: Offset,
     durable_end: Offset,
@@ -149,14 +149,14 @@ impl Replica {
     /// Creates a replica with no leader. `high_watermark` is the checkpointed value. Everything that recovery found is
     /// treated as on disk.
     #[must_use]
-    pub fn new(node: NodeId, fsync: bool, log_end: Offset, high_watermark: Offset) -> Self {
+    pub fn new(node: NodeId, requires_fsync: bool, log_end: Offset, high_watermark: Offset) -> Self {
         Self {
             node,
             leader: NodeId::NONE,
             leader_epoch: LeaderEpoch::NONE,
             partition_epoch: -1,
             isr_min: 1,
-            fsync,
+            requires_fsync,
             disabled_checks: DisabledSafetyChecks::default(),
             log_end,
             durable_end: log_end,
@@ -197,7 +197,7 @@ impl Replica {
                 if !others.progress.iter().any(|progress| progress.node == node) {
                     // Treat each follower as caught up now, so that it has the full `replica.lag.time.max.ms` before it
                     // can be removed from the ISR.
-                    let (end, last_fetch) = (Offset::ZERO, (log_end, now));
+                    let (end, last_fetch_log_end_and_time) = (Offset::ZERO, (log_end, now));
                     let broker_epoch = BrokerEpoch::NONE;
                     let log_start = Offset::ZERO;
                     others.progress.push(FollowerProgress {
@@ -206,7 +206,7 @@ impl Replica {
                         end,
                         log_start,
                         last_caught_up: now,
-                        last_fetch,
+                        last_fetch_log_end_and_time,
                     });
                 }
             }
@@ -260,7 +260,7 @@ impl Replica {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
-    pub fn check(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
+    pub fn check_leader_epoch(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
         self.check_epoch(believed)?;
         if !self.is_leader() {
             let reason = format!("the partition leader is node {}, not node {}", self.leader, self.node);
@@ -281,7 +281,7 @@ impl Replica {
         })
     }
 
-    /// Checks the epoch like [`Replica::check`], without requiring this node to be the leader.
+    /// Checks the epoch like [`Replica::check_leader_epoch`], without requiring this node to be the leader.
     ///
     /// # Errors
     /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
@@ -313,7 +313,7 @@ impl Replica {
 
     /// Returns the lag in records of the slowest follower that has fetched, or 0 if this node is not the leader.
     #[must_use]
-    pub fn lag(&self) -> i64 {
+    pub fn max_follower_lag(&self) -> i64 {
         let known = self.peers.iter().filter(|_| self.is_leader()).flat_map(|others| &others.progress);
         let has_fetched = known.filter(|progress| progress.broker_epoch != BrokerEpoch::NONE);
         has_fetched.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
@@ -342,7 +342,7 @@ impl Replica {
     /// Applies a new durability and `min.insync.replicas`. Returns true if the high watermark advanced. It never
     /// decreases: visible records stay visible.
     pub fn reconfigure(&mut self, fsync: bool, isr_min: i32) -> bool {
-        (self.fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
+        (self.requires_fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
         self.advance_high_watermark()
     }
 
@@ -354,14 +354,14 @@ impl Replica {
 
     /// Returns whether a record is committed only once it is on disk.
     #[must_use]
-    pub fn is_fsync(&self) -> bool {
-        self.fsync
+    pub fn requires_fsync(&self) -> bool {
+        self.requires_fsync
     }
 
     /// Returns whether there are records waiting to become durable.
     #[must_use]
     pub fn has_unsynced_records(&self) -> bool {
-        self.fsync && self.durable_end < self.log_end
+        self.requires_fsync && self.durable_end < self.log_end
     }
 
     /// Records an append. Returns true if the high watermark advanced.
@@ -388,13 +388,13 @@ impl Replica {
         let Some(progress) = known else { return false };
         if offset >= log_end {
             progress.last_caught_up = now;
-        } else if offset >= progress.last_fetch.0 {
-            progress.last_caught_up = progress.last_caught_up.max(progress.last_fetch.1);
+        } else if offset >= progress.last_fetch_log_end_and_time.0 {
+            progress.last_caught_up = progress.last_caught_up.max(progress.last_fetch_log_end_and_time.1);
         }
         *progress = FollowerProgress {
             broker_epoch: follower.broker_epoch,
             end: offset,
-            last_fetch: (log_end, now),
+            last_fetch_log_end_and_time: (log_end, now),
             ..*progress
         };
         self.advance_high_watermark()
@@ -474,7 +474,8 @@ impl Replica {
                 return progress.last_caught_up.plus_millis(lag_max_ms) > now;
             }
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
-            let has_fetched = progress.broker_epoch.0 >= 0 && progress.last_fetch.1.plus_millis(lag_max_ms) > now;
+            let has_fetched =
+                progress.broker_epoch.0 >= 0 && progress.last_fetch_log_end_and_time.1.plus_millis(lag_max_ms) > now;
             has_fetched
                 && (is_complete || disabled_checks.skip_catch_up_before_join.is_active())
                 && serves(follower(progress))
@@ -544,7 +545,7 @@ impl Replica {
     /// Returns the offset below which this replica's records count toward the high watermark: the durable end offset
     /// with fsync durability, and the log end offset otherwise.
     fn committable_end(&self) -> Offset {
-        if self.fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
+        if self.requires_fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
             self.durable_end
         } else {
             self.log_end

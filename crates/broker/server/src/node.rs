@@ -24,13 +24,13 @@ use crate::node::metrics_http::MonitoredNode;
 use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
-use build::{UnstartedNode, build};
+use build::{UnstartedNode, build_node};
 use config::NodeConfig;
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ShutdownTrigger};
 use on_demand::OnDemandThread;
 use parking_lot::{Condvar, Mutex};
-use partition::flush::{checkpoint, flush_logs};
+use partition::flush::{flush_logs, write_offset_checkpoint};
 use partition_log::{CleanShutdown, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
@@ -96,21 +96,21 @@ impl From<partition_log::DiskError> for StartError {
 pub struct Node {
     broker: Arc<Broker>,
     bound_addrs: Vec<(String, SocketAddr)>,
-    monitored: Arc<MonitoredNode>,
+    monitored_node: Arc<MonitoredNode>,
     metrics_server: Option<http_server::Service>,
     shutdown_trigger: Option<ShutdownTrigger>,
     event_loops: Vec<JoinHandle<()>>,
     committers: Vec<JoinHandle<()>>,
     flushers: Vec<JoinHandle<()>>,
-    housekeeping: Vec<JoinHandle<()>>,
+    housekeeping_threads: Vec<JoinHandle<()>>,
     /// The log cleaners and the task that removes deleted files.
     on_demand_threads: Vec<Arc<OnDemandThread>>,
     coordinators: Option<JoinHandle<()>>,
-    publisher: Option<JoinHandle<()>>,
+    publisher_thread: Option<JoinHandle<()>>,
     /// The Raft and replication threads. They run only if there may be other nodes.
     cluster: Vec<JoinHandle<()>>,
     replication_shutdown: Option<oneshot::Sender<()>>,
-    cold_readers: Vec<JoinHandle<()>>,
+    cold_read_threads: Vec<JoinHandle<()>>,
     /// The tiered storage threads, each with its shutdown signal.
     tiering_threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     /// The consumer lag sampler and its shutdown signal.
@@ -128,27 +128,27 @@ impl Node {
     pub fn start(config: NodeConfig, environment: Environment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let monitored = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
-        let metrics_server = metrics_http::start(&config.metrics_listen, Arc::clone(&monitored))?;
+        let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
+        let metrics_server = metrics_http::start_metrics_listener(&config.metrics_listen, Arc::clone(&monitored_node))?;
         let UnstartedNode { broker, addresses, sockets, registration, is_cluster } =
-            build(config, &environment, &progress)?;
-        monitored.broker.get_or_init(|| Arc::clone(&broker));
+            build_node(config, &environment, &progress)?;
+        monitored_node.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,
             bound_addrs: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
-            monitored,
+            monitored_node,
             metrics_server,
             shutdown_trigger: None,
             event_loops: Vec::new(),
             committers: Vec::new(),
             flushers: Vec::new(),
-            housekeeping: Vec::new(),
+            housekeeping_threads: Vec::new(),
             on_demand_threads: Vec::new(),
             coordinators: None,
-            publisher: None,
+            publisher_thread: None,
             cluster: Vec::new(),
             replication_shutdown: None,
-            cold_readers: Vec::new(),
+            cold_read_threads: Vec::new(),
             tiering_threads: Vec::new(),
             lag: None,
             stop_signal: Arc::new((Mutex::new(false), Condvar::new())),
@@ -212,7 +212,7 @@ impl Node {
 
     /// Adds a service process to this node's health report and metrics.
     pub fn report_service(&self, status: Box<dyn Fn() -> ServiceStatus + Send + Sync>) {
-        self.monitored.services.lock().push(status);
+        self.monitored_node.services.lock().push(status);
     }
 
     /// Sets the schema source for record validation. Until it is set, nothing can be written to topics that require
@@ -236,8 +236,8 @@ impl Node {
     /// Returns the reason the node cannot continue, if any: it has halted, its metadata log failed, or every log
     /// directory failed.
     #[must_use]
-    pub fn failed(&self) -> Option<String> {
-        failed(&self.broker)
+    pub fn failure_reason(&self) -> Option<String> {
+        failure_reason(&self.broker)
     }
 
     /// Returns whether the node has halted, because a critical component panicked or the controllers permanently
@@ -264,10 +264,10 @@ impl Node {
         self.stop_threads();
         // A sole voter that is stopped before it was elected has no controller to notify.
         if is_single_node && self.broker.context.quorum.is_active() {
-            fence(&self.broker)?;
+            request_fencing(&self.broker)?;
         }
         self.stop_disk_threads();
-        close(&self.broker)
+        close_logs_cleanly(&self.broker)
     }
 
     /// Keeps serving until other nodes have taken over this node's partitions and quorum leadership, or until a
@@ -304,11 +304,11 @@ impl Node {
     /// committers commit.
     fn stop_disk_threads(&mut self) {
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
-        self.flushers.drain(..).for_each(join);
+        self.flushers.drain(..).for_each(join_thread);
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
-        self.committers.drain(..).for_each(join);
+        self.committers.drain(..).for_each(join_thread);
         self.broker.context.quorum.close_publisher();
-        self.publisher.take().into_iter().for_each(join);
+        self.publisher_thread.take().into_iter().for_each(join_thread);
     }
 
     fn stop_threads(&mut self) {
@@ -321,7 +321,7 @@ impl Node {
         // next startup.
         for (end, thread) in self.tiering_threads.drain(..) {
             drop(end);
-            join(thread);
+            join_thread(thread);
         }
         // Tell members that are waiting for a rebalance to find another coordinator, so that their pending requests do
         // not keep connections open.
@@ -329,20 +329,20 @@ impl Node {
         self.broker.coordinators.transactions.shut_down();
         self.broker.coordinators.share_states.shut_down();
         self.broker.coordinators.waker.close();
-        self.coordinators.take().into_iter().for_each(join);
+        self.coordinators.take().into_iter().for_each(join_thread);
         if let Some(trigger) = self.shutdown_trigger.take() {
             trigger.start(SHUTDOWN_GRACE_PERIOD);
-            self.event_loops.drain(..).for_each(join);
+            self.event_loops.drain(..).for_each(join_thread);
         }
         drop(self.replication_shutdown.take());
         self.broker.context.quorum.stop_event_loop();
-        self.cluster.drain(..).for_each(join);
+        self.cluster.drain(..).for_each(join_thread);
         self.broker.replica_manager.cold_reads.close();
-        self.cold_readers.drain(..).for_each(join);
+        self.cold_read_threads.drain(..).for_each(join_thread);
         drop(self.metrics_server.take());
         *self.stop_signal.0.lock() = true;
         self.stop_signal.1.notify_all();
-        self.housekeeping.drain(..).for_each(join);
+        self.housekeeping_threads.drain(..).for_each(join_thread);
         self.on_demand_threads.drain(..).for_each(|task| task.join());
         self.broker.authorization.audit.flush(true);
     }
@@ -365,8 +365,8 @@ fn can_transfer_leadership(broker: &Broker) -> bool {
 }
 
 /// Returns the reason a node cannot continue, if any.
-fn failed(broker: &Broker) -> Option<String> {
-    if let Some(error) = broker.context.quorum.failed() {
+fn failure_reason(broker: &Broker) -> Option<String> {
+    if let Some(error) = broker.context.quorum.log_failure() {
         return Some(format!("the metadata log failed: {error}"));
     }
     broker
@@ -384,16 +384,17 @@ fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> O
 }
 
 /// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
-fn fence(broker: &Broker) -> Result<(), StartError> {
+fn request_fencing(broker: &Broker) -> Result<(), StartError> {
     if !broker.context.config.roles.broker {
         return Ok(());
     }
-    let request = BrokerHeartbeatRequest { want_shut_down: true, ..broker.replica_manager.heartbeat(&[]) };
+    let request =
+        BrokerHeartbeatRequest { want_shut_down: true, ..broker.replica_manager.build_heartbeat_request(&[]) };
     Ok(broker.context.controller.submit_and_sync(HEARTBEAT_VERSION, &request).map(drop)?)
 }
 
 /// Closes the logs and marks the shutdown as clean. Nothing else is running in the node at this point.
-fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
+fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     if let Some(reason) = broker.context.halt.reason() {
         return Err(StartError::Halted(reason));
     }
@@ -413,11 +414,15 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
         // A log that still needs crash recovery, because it could not be opened, must not be marked as cleanly closed.
         if is_clean
             && !handle.is_offline()
-            && handle.wal.check().is_ok()
-            && !broker.replica_manager.partitions.has_unrecovered(at)
+            && handle.wal.check_not_failed().is_ok()
+            && !broker.replica_manager.partitions.has_unrecovered_log(at)
         {
-            for name in [checkpoint_name::RECOVERY_POINT, checkpoint_name::HIGH_WATERMARK, checkpoint_name::LOG_START] {
-                checkpoint(&broker.replica_manager, at, name)?;
+            for name in [
+                checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
+                checkpoint_name::HIGH_WATERMARK,
+                checkpoint_name::LOG_START,
+            ] {
+                write_offset_checkpoint(&broker.replica_manager, at, name)?;
             }
             handle.dir.mark_clean_shutdown(CleanShutdown { broker_epoch })?;
         }
@@ -432,7 +437,7 @@ fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), p
     handle.wal.remove()
 }
 
-fn join(thread: JoinHandle<()>) {
+fn join_thread(thread: JoinHandle<()>) {
     if thread.join().is_err() {
         tracing::error!("a thread of the node panicked");
     }

@@ -41,12 +41,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Timeout for every wait in these tests. Generous because the machine may be very busy.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn client(cluster: &Cluster) -> Client {
-    let bootstrap = cluster.bootstrap();
+async fn connect_client(cluster: &Cluster) -> Client {
+    let bootstrap = cluster.bootstrap_servers();
     let connect = Client::connect(&bootstrap, ClientOptions::default());
-    tokio::time::timeout(TIMEOUT, connect)
+    tokio::time::timeout(WAIT_TIMEOUT, connect)
         .await
         .expect("the operation should not time out")
         .expect("the client should connect")
@@ -85,7 +85,7 @@ async fn set_config(
 /// Waits for the nodes and creates topic `t` with the given number of partitions.
 async fn setup(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t", partitions).await;
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
@@ -97,7 +97,7 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
         let value = value.to_string();
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
         let delivery = producer.send(topic, &record).await.expect("the record should be buffered");
-        tokio::time::timeout(TIMEOUT, delivery.wait())
+        tokio::time::timeout(WAIT_TIMEOUT, delivery.wait())
             .await
             .expect("the operation should not time out")
             .expect("the record should be acknowledged");
@@ -105,23 +105,29 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
 }
 
 /// Returns the values of partition 0, in order.
-async fn consume(client: &Client, topic: &str, count: usize) -> Vec<u32> {
-    read(client, Isolation::ReadUncommitted, topic, 0, count).await
+async fn consume_values(client: &Client, topic: &str, count: usize) -> Vec<u32> {
+    read_partition_values(client, Isolation::ReadUncommitted, topic, 0, count).await
 }
 
 /// Reads a partition at the given isolation level until it has at least `count` values, and returns all values read, in
 /// order.
-async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32, count: usize) -> Vec<u32> {
+async fn read_partition_values(
+    client: &Client,
+    isolation: Isolation,
+    topic: &str,
+    partition: i32,
+    count: usize,
+) -> Vec<u32> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
     consumer.assign(topic, partition, Start::Earliest).await.expect("the partition should exist");
     let mut values = Vec::new();
     while values.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, consumer.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, consumer.poll())
             .await
             .expect("the operation should not time out")
             .expect("the poll should succeed");
         for records in polled {
-            values.extend(cluster::nodes::values(&records));
+            values.extend(cluster::nodes::parse_record_values(&records));
         }
     }
     values
@@ -142,7 +148,7 @@ async fn acknowledged_records_survive_loss_of_any_node() {
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
 }
 
 /// A node that restarts after a crash and cannot reach the other nodes receives no metadata, so it opens no logs. If it
@@ -161,7 +167,7 @@ async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
     (1..=3).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
-    assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
     cluster.stop(1).await;
     assert!(cluster.is_marked_clean(1));
 }
@@ -183,7 +189,7 @@ async fn controlled_shutdown_moves_leadership() {
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
 }
 
 /// Two broker-only nodes join a node that is the only voter.
@@ -198,7 +204,7 @@ async fn broker_only_nodes_host_replicas() {
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }
 
 /// Regression test: when one of two dead followers returned, the leader proposed adding both to the ISR, because the
@@ -213,5 +219,5 @@ async fn partition_recovers_when_one_of_two_dead_followers_returns() {
     cluster.start_node(2);
     cluster.wait_in_sync("t", 2).await;
     produce(&producer, "t", 10..20).await;
-    assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }

@@ -149,7 +149,7 @@ impl Bench {
                     if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
                         return response;
                     }
-                    self.commit();
+                    self.run_group_commits();
                 }
                 panic!("no response after 100 commits");
             }
@@ -157,7 +157,7 @@ impl Bench {
         }
     }
 
-    fn commit(&mut self) {
+    fn run_group_commits(&mut self) {
         while self.node.begin_commit(0) {
             self.node.sync_commit(0);
             self.node.finish_commit(0);
@@ -167,11 +167,11 @@ impl Bench {
 
     /// Returns the average allocations and disk calls per request, after a warm-up.
     fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
-        const REQUESTS: u32 = 200;
+        const MEASURED_REQUEST_COUNT: u32 = 200;
         (0..50).for_each(|_| drop(self.process_frame(frame)));
         let (allocations, calls) = (counting_allocator::thread_allocations(), self.disk_calls.load(Ordering::Relaxed));
-        (0..REQUESTS).for_each(|_| drop(self.process_frame(frame)));
-        let each = |count: u64| count as f64 / f64::from(REQUESTS);
+        (0..MEASURED_REQUEST_COUNT).for_each(|_| drop(self.process_frame(frame)));
+        let each = |count: u64| count as f64 / f64::from(MEASURED_REQUEST_COUNT);
         (
             each(counting_allocator::thread_allocations() - allocations),
             each(self.disk_calls.load(Ordering::Relaxed) - calls),
@@ -198,7 +198,7 @@ fn produce(acks: i16, records: usize) -> Vec<u8> {
     )
 }
 
-fn fetch(bytes: i32) -> Vec<u8> {
+fn fetch_frame(bytes: i32) -> Vec<u8> {
     fetch_with_isolation(bytes, 0)
 }
 
@@ -240,10 +240,10 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check("produce 1 KiB acks=1", bench.cost_per_request(&produce(1, 9)), 5.1, 1.05);
     check("produce 64 KiB acks=1", bench.cost_per_request(&produce(1, 600)), 5.1, 1.05);
     check("produce 1 KiB acks=all, pagecache", bench.cost_per_request(&produce(-1, 9)), 6.1, 1.05);
-    check("fetch of 1 KiB", bench.cost_per_request(&fetch(1_000)), 14.1, 2.0);
+    check("fetch of 1 KiB", bench.cost_per_request(&fetch_frame(1_000)), 14.1, 2.0);
     // A `read_committed` fetch skips the search for aborted transactions if the log has none.
     check("fetch of 1 KiB, read_committed", bench.cost_per_request(&fetch_with_isolation(1_000, 1)), 14.1, 2.0);
-    check("fetch of 1 MiB", bench.cost_per_request(&fetch(1 << 20)), 17.1, 1.0);
+    check("fetch of 1 MiB", bench.cost_per_request(&fetch_frame(1 << 20)), 17.1, 1.0);
     check("list offsets", bench.cost_per_request(&list_offsets(&[-1])), 6.1, 0.0);
     let mut idle =
         Bench::with_clock("hot-path-fsync", "fsync", StepClock { step_nanos: 2_000_000, ..StepClock::default() });

@@ -11,7 +11,7 @@ mod node;
 use config::NodeConfig;
 use network::{OutgoingResponse, Reply};
 use parking_lot::{Condvar, Mutex};
-use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, FileLimitedDisk, OpenMode, RealDisk};
+use partition_log::{DirEntry, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FileLimitedDisk, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -72,7 +72,7 @@ impl Drop for CountingFile {
     }
 }
 
-fn add(counter: &AtomicU64) {
+fn increment_counter(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -81,22 +81,22 @@ impl DiskFileWrapper for CountingFile {
         self.inner.as_ref()
     }
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        add(&self.calls.reads);
+        increment_counter(&self.calls.reads);
         if self.is_segment {
             self.calls.segment_bytes.fetch_add(buf.len() as u64, Ordering::Relaxed);
         }
         self.inner.read_at(buf, position)
     }
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        add(&self.calls.writes);
+        increment_counter(&self.calls.writes);
         self.inner.write_all_at(bufs, position)
     }
     fn sync_data(&self) -> io::Result<()> {
-        add(&self.calls.syncs);
+        increment_counter(&self.calls.syncs);
         self.inner.sync_data()
     }
     fn len(&self) -> io::Result<u64> {
-        add(&self.calls.names);
+        increment_counter(&self.calls.names);
         self.inner.len()
     }
 }
@@ -108,7 +108,7 @@ impl DiskWrapper for CountingDisk {
         &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        add(&self.0.open);
+        increment_counter(&self.0.open);
         let inner = REAL_DISK.open(path, mode)?;
         let files = self.0.files.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.files_max.fetch_max(files, Ordering::Relaxed);
@@ -117,35 +117,35 @@ impl DiskWrapper for CountingDisk {
         Ok(Arc::new(CountingFile { inner, is_segment, calls: Arc::clone(&self.0) }))
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        add(&self.0.names);
+        increment_counter(&self.0.names);
         REAL_DISK.create_dir(path)
     }
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
-        add(&self.0.names);
-        REAL_DISK.list(path)
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        increment_counter(&self.0.names);
+        REAL_DISK.list_entries(path)
     }
-    fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        add(&self.0.names);
-        REAL_DISK.names(path)
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+        increment_counter(&self.0.names);
+        REAL_DISK.list_names(path)
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
-        add(&self.0.names);
+        increment_counter(&self.0.names);
         REAL_DISK.file_len(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        add(&self.0.names);
+        increment_counter(&self.0.names);
         REAL_DISK.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        add(&self.0.names);
+        increment_counter(&self.0.names);
         REAL_DISK.remove_file(path)
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        add(&self.0.syncs);
+        increment_counter(&self.0.syncs);
         REAL_DISK.sync_dir(path)
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        add(&self.0.syncs);
+        increment_counter(&self.0.syncs);
         REAL_DISK.sync_filesystem(path)
     }
 }
@@ -177,7 +177,7 @@ impl ManyPartitionsFixture {
     }
 }
 
-fn commit(node: &mut SteppedNode) {
+fn run_group_commits(node: &mut SteppedNode) {
     while node.begin_commit(0) {
         node.sync_commit(0);
         node.finish_commit(0);
@@ -194,7 +194,7 @@ fn process_frame(node: &mut SteppedNode, connection: &mut SteppedConnection, fra
                 if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
                     return response;
                 }
-                commit(node);
+                run_group_commits(node);
             }
             panic!("no response after 100 commits");
         }
@@ -289,7 +289,7 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
         calls.files.load(Ordering::Relaxed),
     );
     process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
-    commit(&mut node);
+    run_group_commits(&mut node);
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
     let after_create = per_partition(counting_allocator::live_bytes() - before.0);
     check("bytes per new partition", after_create, 1_300.0);

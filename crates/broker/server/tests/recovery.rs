@@ -54,7 +54,7 @@ const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR: i16 = 56;
 /// Timeout for events that must occur.
-const DEADLINE: Duration = Duration::from_secs(300);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A disk on which writes to one file can fail and opening another can block.
 #[derive(Debug)]
@@ -90,12 +90,14 @@ impl DiskWrapper for BreakableDisk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.check(path)?;
+        self.check_readable(path)?;
         if !self.gated_path.is_empty() && path.to_string_lossy().contains(self.gated_path) {
             let (open, condvar) = &self.gate;
-            let waited =
-                condvar
-                    .wait_timeout_while(open.lock().expect("the lock should not be poisoned"), DEADLINE, |open| !*open);
+            let waited = condvar.wait_timeout_while(
+                open.lock().expect("the lock should not be poisoned"),
+                EVENT_TIMEOUT,
+                |open| !*open,
+            );
             assert!(
                 !waited.expect("the lock should not be poisoned").1.timed_out(),
                 "timed out waiting for the gate to open"
@@ -108,7 +110,7 @@ impl DiskWrapper for BreakableDisk {
 }
 
 impl BreakableDisk {
-    fn check(&self, path: &Path) -> io::Result<()> {
+    fn check_readable(&self, path: &Path) -> io::Result<()> {
         let is_unreadable =
             self.unreadable_path.lock().expect("the lock should not be poisoned").as_deref() == Some(path);
         if is_unreadable { Err(io::Error::other("input/output error")) } else { Ok(()) }
@@ -185,13 +187,13 @@ fn environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> Environment {
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk,
         network: Network::Frames,
-        workers: Arc::new(SequentialExecutor),
+        startup_runner: Arc::new(SequentialExecutor),
         seed: 5,
         ..Environment::real()
     }
 }
 
-fn creation(topic: &str, partitions: i32) -> CreateTopicsRequest<'static> {
+fn create_topic_request(topic: &str, partitions: i32) -> CreateTopicsRequest<'static> {
     let topic = CreatableTopic {
         name: topic.to_owned().into(),
         num_partitions: partitions,
@@ -232,7 +234,7 @@ impl SteppedNodeFixture {
         request: &R,
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
-        self.send_with(version, request, SteppedNodeFixture::commit, read)
+        self.send_with(version, request, SteppedNodeFixture::run_group_commits, read)
     }
 
     /// Sends a request like [`SteppedNodeFixture::send`], calling `step` to advance the node until it responds.
@@ -266,7 +268,7 @@ impl SteppedNodeFixture {
         read(R::Response::decode(&mut reader, version).expect("the response should decode"))
     }
 
-    fn commit(&mut self) {
+    fn run_group_commits(&mut self) {
         for dir in 0..self.node.log_dirs() {
             while self.node.begin_commit(dir) {
                 self.node.sync_commit(dir);
@@ -278,26 +280,26 @@ impl SteppedNodeFixture {
 
     /// Advances the clock by one millisecond and runs whatever is due.
     fn tick(&mut self) {
-        self.wait(1);
+        self.advance_millis(1);
     }
 
     /// Advances the clock and runs whatever is due.
-    fn wait(&mut self, millis: u64) {
+    fn advance_millis(&mut self, millis: u64) {
         self.clock.advance(millis);
         self.node.run_housekeeping();
-        self.commit();
+        self.run_group_commits();
         self.node.run_housekeeping();
     }
 
-    fn create(&mut self, topic: &str, partitions: i32) {
-        let code = self.send(7, &creation(topic, partitions), |response| response.topics[0].error_code);
+    fn create_topic(&mut self, topic: &str, partitions: i32) {
+        let code = self.send(7, &create_topic_request(topic, partitions), |response| response.topics[0].error_code);
         assert_eq!(code, 0);
-        self.commit();
+        self.run_group_commits();
     }
 
     /// Starts creating a topic, leaving its metadata records uncommitted.
     fn start_create_topic(&mut self, topic: &str, partitions: i32) -> Reply {
-        let request = creation(topic, partitions);
+        let request = create_topic_request(topic, partitions);
         let frame =
             encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("the request should encode");
         let mut reply = self.connection.send_frame(&frame[4..]);
@@ -306,7 +308,7 @@ impl SteppedNodeFixture {
         reply
     }
 
-    fn delete(&mut self, topic: &str) {
+    fn delete_topic(&mut self, topic: &str) {
         let name = topic.to_owned();
         let topics = vec![DeleteTopicState { name: Some(name.into()), ..DeleteTopicState::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
@@ -350,7 +352,7 @@ impl SteppedNodeFixture {
         };
         let mut cx = Context::from_waker(Waker::noop());
         assert!(pending.as_mut().poll(&mut cx).is_pending());
-        self.wait(1);
+        self.advance_millis(1);
         pending.as_mut().poll(&mut cx).map(drop)
     }
 
@@ -385,9 +387,9 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
     let breakable = breakable_disk(&disk, "");
     breakable.fail_writes.store(true, Ordering::Relaxed);
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &dirs);
-    fixture.create("t", 12);
+    fixture.create_topic("t", 12);
     let dir_of = |disk: &FaultyMemDisk, index: i32| {
-        let has_partition = |dir: &&&str| disk.list(&Path::new(dir).join(format!("t-{index}"))).is_ok();
+        let has_partition = |dir: &&&str| disk.list_entries(&Path::new(dir).join(format!("t-{index}"))).is_ok();
         *dirs.iter().find(has_partition).expect("the partition's directory should exist")
     };
     let on_second: Vec<bool> = (0..12).map(|index| dir_of(&disk, index) == "/d2").collect();
@@ -400,11 +402,11 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
             assert_eq!(*code, expected, "partition {index}, attempt {attempt}");
         }
     }
-    assert_eq!(fixture.node.failed(), None, "the node should keep running on the remaining log dir");
+    assert_eq!(fixture.node.failure_reason(), None, "the node should keep running on the remaining log dir");
     assert!(
         fixture.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
     );
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
     assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("the read should succeed").is_some());
     drop(fixture);
@@ -419,10 +421,10 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
 fn start_with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
     assert!(fixture.delete_records("t", 2).is_ready());
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
     fixture
 }
@@ -432,14 +434,14 @@ async fn recreated_topic_ignores_checkpoints_of_deleted_topic_with_same_name() {
     for crashes_between in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut fixture = start_with_checkpoints(&disk);
-        fixture.delete("t");
+        fixture.delete_topic("t");
         let mut disk = disk;
         if crashes_between {
             drop(fixture);
             disk = disk.crash();
             fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
-        fixture.create("t", 1);
+        fixture.create_topic("t", 1);
         assert_eq!(fixture.produce("t", 1, -1), [0]);
         drop(fixture);
         // The new log ends well below the old topic's recovery point, and starts below the old topic's log start
@@ -465,18 +467,18 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
     for crashes_between in [false, true] {
         let mut disk = FaultyMemDisk::new(1);
         let mut fixture = start_with_checkpoints(&disk);
-        fixture.wait(5_000);
-        fixture.delete("t");
+        fixture.advance_millis(5_000);
+        fixture.delete_topic("t");
         // Wait long enough for the other checkpoint files to drop the deleted topic. The high watermark checkpoint is
         // written less often, so it still lists the topic.
-        fixture.wait(2_000);
+        fixture.advance_millis(2_000);
         assert_eq!(checkpointed(&disk), [Offset(5)]);
         if crashes_between {
             drop(fixture);
             disk = disk.crash();
             fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
-        fixture.create("t", 1);
+        fixture.create_topic("t", 1);
         drop(fixture);
         assert_eq!(checkpointed(&disk.crash()), [], "crash in between: {crashes_between}");
     }
@@ -498,7 +500,7 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
     assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.offset_ranges("t"), []);
     let names: Vec<String> = disk
-        .list(Path::new("/d1"))
+        .list_entries(Path::new("/d1"))
         .expect("the directory should be listed")
         .into_iter()
         .map(|entry| entry.name)
@@ -506,7 +508,7 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
     // The log with the corrupt topic ID was never recovered. Even after a checkpoint and a clean shutdown, it must
     // still be treated as unrecovered and keep its checkpoint entries.
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
     node.stop().expect("the node should stop cleanly");
@@ -536,7 +538,7 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);
-    fixture.create("t", 9);
+    fixture.create_topic("t", 9);
     assert!(fixture.produce("t", 9, -1).iter().all(|code| *code == 0));
     drop(fixture);
     let disk = disk.crash();
@@ -544,7 +546,7 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
         let counted = Arc::new(CountingExecutor::default());
         let clock = Arc::new(ManualClock::default());
         let mut environment = environment(Arc::new(disk.clone()), &clock);
-        environment.workers = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
+        environment.startup_runner = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
         let config = config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
         let node = SteppedNode::start(config.clone(), &environment).expect("the node should start");
         assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), expected);
@@ -560,9 +562,9 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
 }
 
 /// Sends a GET request and returns the status line and body.
-fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
+fn http_get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(DEADLINE)).expect("the read timeout should be set");
+    stream.set_read_timeout(Some(EVENT_TIMEOUT)).expect("the read timeout should be set");
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("the request should encode");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("the request should get a response");
@@ -575,7 +577,7 @@ async fn readyz_and_metrics_report_recovery_progress() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    fixture.create("t", 4);
+    fixture.create_topic("t", 4);
     // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
     (0..4).for_each(|index| assert_eq!(fixture.produce_to("t", index..index + 1, -1), [0]));
     drop(fixture);
@@ -591,24 +593,24 @@ async fn readyz_and_metrics_report_recovery_progress() {
         std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("the thread should spawn");
     // There are five logs, including the metadata log.
     let waiting = "recovering 4 of 5 logs\n";
-    let (mut seen, until) = (None, Instant::now() + DEADLINE);
+    let (mut seen, until) = (None, Instant::now() + EVENT_TIMEOUT);
     while Instant::now() < until && seen.as_ref().is_none_or(|(_, body)| body != waiting) {
         std::thread::yield_now();
-        seen = get(free, "/readyz");
+        seen = http_get(free, "/readyz");
     }
     let (status, body) = seen.expect("the metrics listener should respond");
     assert!(status.contains(" 503 ") && body == waiting, "{status}: {body}");
-    let (_, metrics) = get(free, "/metrics").expect("the metrics listener should respond");
+    let (_, metrics) = http_get(free, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 1\n"), "{metrics}");
-    assert_eq!(get(free, "/healthz").expect("the metrics listener should respond").1, "ok\n");
+    assert_eq!(http_get(free, "/healthz").expect("the metrics listener should respond").1, "ok\n");
     *breakable.gate.0.lock().expect("the lock should not be poisoned") = true;
     breakable.gate.1.notify_all();
     let node = starting.join().expect("the startup thread should not panic").expect("the node should start");
     assert_eq!(node.metrics_addr(), Some(free));
-    assert_eq!(get(free, "/readyz").expect("the metrics listener should respond").1, "ready\n");
-    let (_, metrics) = get(free, "/metrics").expect("the metrics listener should respond");
+    assert_eq!(http_get(free, "/readyz").expect("the metrics listener should respond").1, "ready\n");
+    let (_, metrics) = http_get(free, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 0\n"), "{metrics}");
     assert!(metrics.contains("\nthalweg_remaining_segments_to_recover 0\n"), "{metrics}");
     node.shutdown().expect("the node should stop cleanly");
-    assert!(get(free, "/readyz").is_none(), "the listener should be closed");
+    assert!(http_get(free, "/readyz").is_none(), "the listener should be closed");
 }

@@ -5,10 +5,10 @@ use config::Properties;
 use std::path::PathBuf;
 
 /// Suffix of the key that gives a cluster's client config file.
-const SETTINGS: &str = ".command-config";
+const COMMAND_CONFIG_SUFFIX: &str = ".command-config";
 
 /// The cluster used when none is named.
-const DEFAULT: &str = "default";
+const DEFAULT_CLUSTER_NAME: &str = "default";
 
 /// The clusters that the user has named.
 pub(crate) struct NamedClusters {
@@ -33,12 +33,16 @@ impl NamedClusters {
     }
 
     /// Returns the bootstrap addresses of a named cluster.
-    pub(crate) fn find(&self, name: &str) -> Result<String, Failure> {
+    pub(crate) fn bootstrap_for(&self, name: &str) -> Result<String, Failure> {
         if let Some(addresses) = self.bootstrap_by_name.get(name) {
             return Ok(addresses.to_owned());
         }
-        let names: Vec<&str> =
-            self.bootstrap_by_name.iter().map(|(name, _)| name).filter(|name| !name.ends_with(SETTINGS)).collect();
+        let names: Vec<&str> = self
+            .bootstrap_by_name
+            .iter()
+            .map(|(name, _)| name)
+            .filter(|name| !name.ends_with(COMMAND_CONFIG_SUFFIX))
+            .collect();
         let known = match names.is_empty() {
             true => "names no clusters yet".to_owned(),
             false => format!("names {}", names.join(", ")),
@@ -50,15 +54,16 @@ impl NamedClusters {
     }
 
     /// Returns the bootstrap addresses of the default cluster.
-    pub(crate) fn default(&self) -> Option<String> {
-        self.bootstrap_by_name.get(DEFAULT).map(str::to_owned)
+    pub(crate) fn default_bootstrap(&self) -> Option<String> {
+        self.bootstrap_by_name.get(DEFAULT_CLUSTER_NAME).map(str::to_owned)
     }
 
     /// Returns the path of a cluster's client config file, which the clusters file specifies as
     /// `NAME.command-config=FILE`. Uses the default cluster if `name` is `None`. A relative path is resolved against
     /// the directory that contains the clusters file.
-    pub(crate) fn settings(&self, name: Option<&str>) -> Option<PathBuf> {
-        let file = self.bootstrap_by_name.get(&format!("{}{SETTINGS}", name.unwrap_or(DEFAULT)))?;
+    pub(crate) fn command_config_path(&self, name: Option<&str>) -> Option<PathBuf> {
+        let file =
+            self.bootstrap_by_name.get(&format!("{}{COMMAND_CONFIG_SUFFIX}", name.unwrap_or(DEFAULT_CLUSTER_NAME)))?;
         Some(self.path.parent().map_or_else(|| file.into(), |dir| dir.join(file)))
     }
 }
@@ -72,16 +77,24 @@ mod tests {
         let clusters_from =
             |text: &str| NamedClusters { path: "/c".into(), bootstrap_by_name: Properties::parse(text) };
         let clusters = clusters_from("# mine\nprod = a:1,b:1\ntest=c:1\n");
-        assert_eq!(clusters.find("prod").expect("the cluster should be found"), "a:1,b:1");
-        let Err(Failure::Message(reason)) = clusters.find("prd") else {
+        assert_eq!(clusters.bootstrap_for("prod").expect("the cluster should be found"), "a:1,b:1");
+        let Err(Failure::Message(reason)) = clusters.bootstrap_for("prd") else {
             panic!("an unknown cluster should be an error")
         };
         assert!(reason.contains("names prod, test") && reason.contains("prd=HOST:PORT"), "{reason}");
         let secured = clusters_from("a.b=c:1\na.b.command-config=b.properties\ndefault.command-config=/d");
-        assert_eq!(secured.settings(Some("a.b")), Some("/b.properties".into()));
-        assert_eq!((secured.settings(None), secured.settings(Some("c"))), (Some("/d".into()), None));
-        let Err(Failure::Message(reason)) = secured.find("c") else { panic!("an unknown cluster should be an error") };
+        assert_eq!(secured.command_config_path(Some("a.b")), Some("/b.properties".into()));
+        assert_eq!(
+            (secured.command_config_path(None), secured.command_config_path(Some("c"))),
+            (Some("/d".into()), None)
+        );
+        let Err(Failure::Message(reason)) = secured.bootstrap_for("c") else {
+            panic!("an unknown cluster should be an error")
+        };
         assert!(reason.contains("names a.b;"), "{reason}");
-        assert_eq!((clusters.default(), clusters_from("default=d:1").default()), (None, Some("d:1".to_owned())));
+        assert_eq!(
+            (clusters.default_bootstrap(), clusters_from("default=d:1").default_bootstrap()),
+            (None, Some("d:1".to_owned()))
+        );
     }
 }

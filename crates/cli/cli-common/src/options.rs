@@ -8,7 +8,7 @@ use auth::Mechanism;
 use clap::Args;
 use client::{Client, ClientOptions};
 use config::Properties;
-use http_server::{Limits, Listener, ListenerOptions};
+use http_server::{Listener, ListenerLimits, ListenerOptions};
 use network::ClientSecurity;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -18,10 +18,10 @@ use telemetry::{LogFormat, LogLevels};
 use tokio::time::Duration;
 
 /// Default command timeout.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default address of a local node.
-const LOCAL: &str = "127.0.0.1:9092";
+const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 /// Options of standalone HTTP services.
 #[derive(Args, Clone)]
@@ -33,7 +33,7 @@ pub struct HttpOptions {
     #[arg(long)]
     insecure_listener: bool,
     /// The maximum number of concurrent requests from one IP address
-    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().connections_per_address)]
+    #[arg(long, value_name = "COUNT", default_value_t = ListenerLimits::default().max_connections_per_address)]
     max_connections_per_ip: usize,
 }
 
@@ -44,9 +44,12 @@ impl HttpOptions {
         Ok(ListenerOptions {
             tls: tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
             has_authentication: access.logins.is_some(),
-            protects_passwords: false,
-            allow_insecure: self.insecure_listener,
-            limits: Limits { connections_per_address: self.max_connections_per_ip, ..Limits::default() },
+            is_password_safe_without_tls: false,
+            allow_unauthenticated_remote: self.insecure_listener,
+            limits: ListenerLimits {
+                max_connections_per_address: self.max_connections_per_ip,
+                ..ListenerLimits::default()
+            },
         })
     }
 
@@ -58,7 +61,7 @@ impl HttpOptions {
 
 /// Options of every command that connects to a cluster.
 #[derive(Args, Clone)]
-pub struct Connection {
+pub struct ConnectionArgs {
     /// Bootstrap brokers, HOST:PORT[,HOST:PORT].. [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
     #[arg(
         long,
@@ -80,17 +83,17 @@ pub struct Connection {
     #[arg(long, short, value_enum, default_value_t = Format::Text, global = true)]
     pub output: Format,
     /// Timeout in seconds [default: 30]
-    #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds())]
+    #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds_parser())]
     timeout: Option<u64>,
     /// Log more to stderr: -v for retries, -vv for everything
     #[arg(long, short, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
 }
 
-impl Connection {
+impl ConnectionArgs {
     /// Returns the command's timeout.
     pub fn timeout(&self) -> Duration {
-        self.explicit_timeout().unwrap_or(TIMEOUT)
+        self.explicit_timeout().unwrap_or(DEFAULT_COMMAND_TIMEOUT)
     }
 
     /// Returns the timeout only if the user specified one.
@@ -100,15 +103,23 @@ impl Connection {
 
     /// Loads the client config from the file given by the command line, the environment or the selected cluster, in
     /// that order.
-    pub fn settings(&self) -> Result<Properties, Failure> {
-        let file = match self.command_config.clone().or_else(|| set("THALWEG_COMMAND_CONFIG").map(PathBuf::from)) {
+    pub fn load_client_config(&self) -> Result<Properties, Failure> {
+        let file = match self
+            .command_config
+            .clone()
+            .or_else(|| non_empty_env_var("THALWEG_COMMAND_CONFIG").map(PathBuf::from))
+        {
             Some(file) => Some(file),
             // If the user gave bootstrap addresses directly, no named cluster is selected, so there is no config file
             // to load from one.
-            None if self.bootstrap.is_some() || (self.cluster.is_none() && set("THALWEG_BOOTSTRAP").is_some()) => None,
+            None if self.bootstrap.is_some()
+                || (self.cluster.is_none() && non_empty_env_var("THALWEG_BOOTSTRAP").is_some()) =>
+            {
+                None
+            }
             None => {
-                let name = self.cluster.clone().or_else(|| set("THALWEG_CLUSTER"));
-                NamedClusters::from_user_config()?.settings(name.as_deref())
+                let name = self.cluster.clone().or_else(|| non_empty_env_var("THALWEG_CLUSTER"));
+                NamedClusters::from_user_config()?.command_config_path(name.as_deref())
             }
         };
         let Some(file) = file else { return Ok(Properties::default()) };
@@ -117,7 +128,7 @@ impl Connection {
 
     /// Returns the TLS and authentication settings.
     pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
-        let settings = self.settings()?;
+        let settings = self.load_client_config()?;
         let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
         security.map_err(|reason| Failure::msg(format!("invalid client configuration: {reason}")))
     }
@@ -125,7 +136,7 @@ impl Connection {
     /// Returns how a standalone service reaches this cluster. If the cluster uses SASL, users log in with their own
     /// credentials.
     pub fn service_access(&self, http: &HttpOptions) -> Result<ClusterAccess, Failure> {
-        let settings = self.settings()?;
+        let settings = self.load_client_config()?;
         let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
@@ -149,22 +160,22 @@ impl Connection {
             return Ok(addresses.clone());
         }
         if let Some(name) = &self.cluster {
-            return NamedClusters::from_user_config()?.find(name);
+            return NamedClusters::from_user_config()?.bootstrap_for(name);
         }
-        let settings = self.settings()?;
+        let settings = self.load_client_config()?;
         let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
         // A config file given on the command line takes precedence over the environment.
         let (first, second) = match self.command_config {
-            Some(_) => (of_the_file, set("THALWEG_BOOTSTRAP")),
-            None => (set("THALWEG_BOOTSTRAP"), of_the_file),
+            Some(_) => (of_the_file, non_empty_env_var("THALWEG_BOOTSTRAP")),
+            None => (non_empty_env_var("THALWEG_BOOTSTRAP"), of_the_file),
         };
         if let Some(addresses) = first.or(second) {
             return Ok(addresses);
         }
         let clusters = NamedClusters::from_user_config()?;
-        match set("THALWEG_CLUSTER") {
-            Some(name) => clusters.find(&name),
-            None => Ok(clusters.default().unwrap_or_else(|| LOCAL.to_owned())),
+        match non_empty_env_var("THALWEG_CLUSTER") {
+            Some(name) => clusters.bootstrap_for(&name),
+            None => Ok(clusters.default_bootstrap().unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned())),
         }
     }
 
@@ -183,7 +194,7 @@ impl Connection {
 }
 
 /// Returns an environment variable if it is set and non-empty.
-fn set(name: &str) -> Option<String> {
+fn non_empty_env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
@@ -220,7 +231,7 @@ impl LogOptions {
 }
 
 /// Returns a parser for seconds, limited to a year so that deadlines cannot overflow.
-fn seconds() -> clap::builder::RangedU64ValueParser {
+fn seconds_parser() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=366 * 24 * 60 * 60)
 }
 
@@ -233,7 +244,7 @@ pub fn parse_name_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Parses a feature level, `NAME=LEVEL`.
-pub fn feature(text: &str) -> Result<(String, i16), String> {
+pub fn parse_feature_level(text: &str) -> Result<(String, i16), String> {
     let (name, level) = parse_name_value(text)?;
     let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;
     Ok((name, level))

@@ -57,7 +57,7 @@ pub fn print_empty_notice(format: Format, sentence: &str) {
 }
 
 /// Prints a JSON value on one line.
-pub fn json(value: &Value) -> Result<(), Failure> {
+pub fn print_json_line(value: &Value) -> Result<(), Failure> {
     print_line(value)
 }
 
@@ -88,7 +88,7 @@ pub fn sanitize(text: &str) -> Cow<'_, str> {
 }
 
 /// Prints a table with columns sized to fit. Cells are sanitized, so they may contain untrusted text.
-pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
+pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(headings);
     table.add_rows(rows.iter().map(|row| row.iter().map(|cell| sanitize(cell))));
@@ -125,7 +125,7 @@ impl Progress {
     }
 
     /// Replaces the progress line with a summary.
-    pub fn end(&self) {
+    pub fn finish(&self) {
         if !self.bar.is_hidden() {
             self.bar.finish_and_clear();
             eprintln!("{}", self.summary());
@@ -140,9 +140,9 @@ impl Progress {
             "{} {} records, {} ({} records/s, {}/s)",
             self.label,
             format_thousands(self.records),
-            size(self.bytes),
+            format_bytes(self.bytes),
             format_thousands(per_second(self.records)),
-            size(per_second(self.bytes))
+            format_bytes(per_second(self.bytes))
         )
     }
 }
@@ -161,7 +161,7 @@ pub fn format_ranges(partitions: &[i32]) -> String {
 
 /// Formats a count with a regular English noun: `1 broker`, `3 brokers`.
 #[must_use]
-pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
+pub fn format_count(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
@@ -180,7 +180,7 @@ pub fn format_thousands(number: u64) -> String {
 }
 
 /// Formats a byte count in binary units.
-pub fn size(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {
         if value < 1024.0 {
@@ -207,8 +207,8 @@ mod tests {
         assert_eq!(format_thousands(0), "0");
         assert_eq!(format_thousands(999), "999");
         assert_eq!(format_thousands(1_234_567), "1,234,567");
-        assert_eq!(size(1023), "1023 B");
-        assert_eq!(size(1536), "1.5 KiB");
-        assert_eq!(size(3 << 40), "3.0 TiB");
+        assert_eq!(format_bytes(1023), "1023 B");
+        assert_eq!(format_bytes(1536), "1.5 KiB");
+        assert_eq!(format_bytes(3 << 40), "3.0 TiB");
     }
 }

@@ -32,7 +32,10 @@ pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Fail
 }
 
 /// Calls `on_ready`, then waits until a shutdown signal arrives. Returns an error if any of the `services` fails first.
-pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+pub fn serve_until_shutdown(
+    services: &[Service],
+    on_ready: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
     block_on(async {
         let mut endings = ShutdownSignals::new()?;
         on_ready()?;

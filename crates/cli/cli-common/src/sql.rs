@@ -2,7 +2,7 @@
 //! needs it to print help and to start `thalweg-sql`.
 
 use crate::examples;
-use crate::options::{Connection, HttpOptions, LogOptions};
+use crate::options::{ConnectionArgs, HttpOptions, LogOptions};
 use crate::output::Failure;
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ pub struct ShellArgs {
     pub schema_registry: Option<String>,
     /// Cluster connection options.
     #[command(flatten)]
-    pub connection: Connection,
+    pub connection: ConnectionArgs,
 }
 
 /// Run the SQL server for any Kafka cluster; all of its users share one Kafka identity
@@ -65,7 +65,7 @@ pub struct ServerArgs {
     pub http: HttpOptions,
     /// Cluster connection options.
     #[command(flatten)]
-    pub connection: Connection,
+    pub connection: ConnectionArgs,
     /// Logging options.
     #[command(flatten)]
     pub log: LogOptions,

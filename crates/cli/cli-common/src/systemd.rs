@@ -14,13 +14,13 @@ pub const STOPPING: &str = "STOPPING=1";
 /// Sends `state` to systemd, if systemd started this process.
 pub fn notify(state: &str) {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
-        && let Err(error) = send(&socket, state)
+        && let Err(error) = send_to_socket(&socket, state)
     {
         tracing::warn!(%error, state, "failed to notify systemd");
     }
 }
 
-fn send(socket: &OsStr, state: &str) -> io::Result<()> {
+fn send_to_socket(socket: &OsStr, state: &str) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,
@@ -30,7 +30,7 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{READY, send};
+    use super::{READY, send_to_socket};
     use std::ffi::OsString;
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -45,7 +45,7 @@ mod tests {
             (UnixDatagram::bind(&path), path.into_os_string()),
             (UnixDatagram::bind_addr(&abstract_name), OsString::from(format!("@{name}"))),
         ] {
-            send(&socket, READY).expect("the notification should be sent");
+            send_to_socket(&socket, READY).expect("the notification should be sent");
             let mut received = [0; 64];
             let len =
                 listener.expect("the socket should be bound").recv(&mut received).expect("a message should arrive");

@@ -11,7 +11,7 @@ use client::Client;
 use schema_registry::Users;
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
-use sql_server::{BuiltInRegistry, Error, QueryTimeouts, Session, Sink, read_stored_queries};
+use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, read_stored_queries};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
     let request: ConsoleStatement = serde_json::from_reader(std::io::stdin().lock())?;
     supervisor::limit_memory(request.memory_bytes_max).map_err(Failure::msg)?;
     match run_statement(request).await {
-        Err(Failure::Message(message)) => output::json(&json!({"error": message})),
+        Err(Failure::Message(message)) => output::print_json_line(&json!({"error": message})),
         outcome => outcome,
     }
 }
@@ -37,7 +37,7 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
     });
     // Anonymous users need no check here. If the console's listener is public, the console has already rejected them.
     let users = Users::new("thalweg-console", "Console", request.access.auth_config()?, false);
-    let user = users.find(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
+    let user = users.authenticate(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;
     let client = match user.client() {
         Some(client) => client.clone(),
@@ -55,22 +55,22 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
     let message_error = |sentence: &str| Error::Other(sentence.to_owned());
     match session.execute(statement.trim()).await? {
         StatementOutcome::Transient(transient_query) => {
-            write(&json!({"topics": transient_query.topics()}))?;
-            let mut rows = Rows::new(&transient_query.columns)?;
+            write_json_line(&json!({"topics": transient_query.topics()}))?;
+            let mut rows = JsonRowWriter::new(&transient_query.columns)?;
             match session.run_query(&transient_query, &mut rows).await {
                 Err(_) if rows.count >= ROWS_MAX => Ok(()),
                 result => result,
             }
         }
         StatementOutcome::Row { columns, row } => {
-            let mut rows = Rows::new(&columns)?;
+            let mut rows = JsonRowWriter::new(&columns)?;
             rows.push(&row)
         }
-        StatementOutcome::Table { columns, rows, .. } => table(&columns, rows),
+        StatementOutcome::Table { columns, rows, .. } => write_table(&columns, rows),
         StatementOutcome::Topics => {
             let topics = client::Admin::new(client).list_topics().await?;
             let row = |topic: &client::TopicMetadata| vec![topic.name.clone(), topic.partitions.len().to_string()];
-            table(&["Topic", "Partitions"], topics.iter().map(row).collect())
+            write_table(&["Topic", "Partitions"], topics.iter().map(row).collect())
         }
         StatementOutcome::Queries => {
             let queries = read_stored_queries(&client).await?.into_iter();
@@ -78,10 +78,10 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
                 let state = if query.is_paused { "paused" } else { "running" };
                 vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
             };
-            table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
+            write_table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
         }
         StatementOutcome::Done(text) if text.is_empty() => Err(message_error("the statement returned no result")),
-        StatementOutcome::Done(text) => table(&["Answer"], vec![vec![text]]),
+        StatementOutcome::Done(text) => write_table(&["Answer"], vec![vec![text]]),
         StatementOutcome::Declared(_)
         | StatementOutcome::ExplainQuery(_)
         | StatementOutcome::ControlQuery { .. }
@@ -95,29 +95,29 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
     }
 }
 
-fn write(line: &Json) -> Result<(), Error> {
-    output::json(line).map_err(|_| Error::Disconnected)
+fn write_json_line(line: &Json) -> Result<(), Error> {
+    output::print_json_line(line).map_err(|_| Error::Disconnected)
 }
 
-fn table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
-    write(&json!({"columns": columns}))?;
-    rows.iter().try_for_each(|row| write(&json!({"row": row})))
+fn write_table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
+    write_json_line(&json!({"columns": columns}))?;
+    rows.iter().try_for_each(|row| write_json_line(&json!({"row": row})))
 }
 
 /// Writes result rows, with each value as text.
-struct Rows {
+struct JsonRowWriter {
     types: Vec<Type>,
     count: usize,
 }
 
-impl Rows {
-    fn new(columns: &[(String, Type)]) -> Result<Rows, Error> {
+impl JsonRowWriter {
+    fn new(columns: &[(String, Type)]) -> Result<JsonRowWriter, Error> {
         let (names, types): (Vec<String>, Vec<Type>) = columns.iter().cloned().unzip();
-        write(&json!({"columns": names})).map(|()| Rows { types, count: 0 })
+        write_json_line(&json!({"columns": names})).map(|()| JsonRowWriter { types, count: 0 })
     }
 }
 
-impl Sink for Rows {
+impl RowSink for JsonRowWriter {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.count >= ROWS_MAX {
             return Err(Error::Disconnected);
@@ -125,14 +125,14 @@ impl Sink for Rows {
         self.count += 1;
         let texts: Vec<String> =
             row.iter().zip(&self.types).map(|(value, data_type)| sql_planner::to_text(value, data_type)).collect();
-        write(&json!({"row": texts}))
+        write_json_line(&json!({"row": texts}))
     }
 
     async fn flush(&mut self) -> Result<(), Error> {
         Ok(())
     }
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.count
     }
 }

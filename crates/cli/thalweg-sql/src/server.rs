@@ -5,7 +5,7 @@ use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::hardening::restrict_umask;
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
-use cli_common::runtime::{announce_ready, serve};
+use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use cli_common::sql::ServerArgs;
 use http_server::{Listener, ListenerOptions, Service};
 use network::TlsServer;
@@ -21,7 +21,10 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = Child::attach()?;
     let access = child.launch_config.access.clone();
-    let node = Arc::new(Node { node_link: Arc::clone(&child.node), salt_seed: child.launch_config.salt_seed.clone() });
+    let node = Arc::new(ParentNodeAuth {
+        node_link: Arc::clone(&child.node),
+        salt_seed: child.launch_config.salt_seed.clone(),
+    });
     let state_dir = child.launch_config.settings.get("thalweg.sql.state.dir");
     let state_dir = state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
@@ -34,7 +37,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
         services.push(start_postgres(&engine, listener, accounts, access.tls_server()?)?);
     }
-    serve(&services, || {
+    serve_until_shutdown(&services, || {
         let _: () = child.node.report_ready();
         Ok(())
     })
@@ -58,11 +61,11 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
         tracing::info!(address = %listener.address(), "Postgres");
         services.push(start_postgres(&engine, listener, None, tls)?);
     }
-    serve(&services, || announce_ready(services[0].url()))
+    serve_until_shutdown(&services, || announce_ready(services[0].url()))
 }
 
 fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<Service, Failure> {
-    let entry = engine.entry();
+    let entry = engine.session_factory();
     Service::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config)).map_err(Failure::msg)
 }
 
@@ -72,7 +75,7 @@ fn start_postgres(
     accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> Result<Service, Failure> {
-    let entry = engine.entry();
+    let entry = engine.session_factory();
     let serve = async move |listener| {
         let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
         sql_server::serve_postgres(listener, entry.session(client), accounts, tls).await
@@ -81,36 +84,36 @@ fn start_postgres(
 }
 
 /// The ACLs and SCRAM users of the parent node.
-struct Node {
+struct ParentNodeAuth {
     node_link: Arc<NodeLink>,
     salt_seed: String,
 }
 
-impl Node {
-    fn check(&self, api: Option<&str>, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+impl ParentNodeAuth {
+    fn is_authorized(&self, api: Option<&str>, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
         let action = |principal| Action { principal, host: user.host, operation, resource };
         Principal::parse(&user.principal).is_some_and(|principal| self.node_link.authorize(api, &action(principal)))
     }
 }
 
-impl Authorizer for Node {
+impl Authorizer for ParentNodeAuth {
     fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
-        self.check(None, user, operation, resource)
+        self.is_authorized(None, user, operation, resource)
     }
 
     fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
-        self.check(Some("Sql"), user, operation, resource)
+        self.is_authorized(Some("Sql"), user, operation, resource)
     }
 }
 
 /// Looks up users for the Postgres listener. Only SCRAM credentials are provided, because that listener supports no
 /// other authentication method.
-impl CredentialStore for Node {
+impl CredentialStore for ParentNodeAuth {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
 
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         self.node_link.scram_credential(hash, user)
     }
 

@@ -3,19 +3,19 @@
 mod prompt;
 mod rows;
 
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;
 use cli_common::sql::ShellArgs;
 use cli_common::time::now_ms;
 use client::{Admin, Client};
-use http_server::{Limits, Listener, ListenerOptions};
+use http_server::{Listener, ListenerLimits, ListenerOptions};
 use prompt::{Prompt, PromptInput};
-use rows::Rows;
+use rows::RowPrinter;
 use schema_registry::Cluster;
 use serde_json::json;
 use sql_planner::{Catalog, PersistentQuery, StatementOutcome, TransientQuery};
-use sql_server::{BuiltInRegistry, Queries, QueryTimeouts, RemoteRegistry, Session};
+use sql_server::{BuiltInRegistry, QueryRunner, QueryTimeouts, RemoteRegistry, Session};
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use tokio::task::LocalSet;
 /// A user's SQL session and the queries started in it.
 struct Shell {
     session: Session,
-    connection: Connection,
+    connection: ConnectionArgs,
     cluster: Cluster,
     /// Persistent queries. Created when the first one starts.
-    queries: Option<Queries>,
+    queries: Option<QueryRunner>,
     /// Number of persistent queries started so far.
-    started_queries: usize,
+    started_query_count: usize,
 }
 
 pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
@@ -40,15 +40,15 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
         QueryTimeouts { stall_timeout: connection.timeout(), push_idle_timeout: connection.explicit_timeout() };
     let catalog = Catalog::new(now_ms).with_schemas(Arc::new(BuiltInRegistry::new(cluster.clone())));
     let mut session = Session::new(connection.connect().await?, catalog, timeouts);
-    let settings = connection.settings()?;
+    let settings = connection.load_client_config()?;
     let config = |name: &str| settings.get(name).map(str::to_owned);
     if let Some(url) = command.schema_registry.or_else(|| config("schema.registry.url")) {
         session = session.with_registry(RemoteRegistry::new(&url, &config).map_err(Failure::msg)?);
     }
-    let mut shell = Shell { session, connection, cluster, queries: None, started_queries: 0 };
+    let mut shell = Shell { session, connection, cluster, queries: None, started_query_count: 0 };
     let outcome = shell.run_inputs(&command.file, &command.execute, command.postgres).await;
     let Some(mut queries) = shell.queries else { return outcome.map(drop) };
-    if matches!(outcome, Ok(End::EndOfInput)) {
+    if matches!(outcome, Ok(ShellExitReason::EndOfInput)) {
         // Persistent queries keep running until the process receives a shutdown signal.
         let (mut endings, all_ended) = (ShutdownSignals::new()?, queries.wait_until_all_stopped());
         tokio::select! {
@@ -56,12 +56,12 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
             () = all_ended => {}
         }
     }
-    let ended = queries.end().await;
+    let ended = queries.stop_all().await;
     outcome.and(ended.map_err(Failure::from))
 }
 
 /// The reason the shell stopped reading statements.
-enum End {
+enum ShellExitReason {
     /// All statements were read.
     EndOfInput,
     /// The user asked to exit.
@@ -74,32 +74,37 @@ fn read_stdin() -> io::Result<String> {
 }
 
 impl Shell {
-    async fn run_inputs(&mut self, files: &[PathBuf], texts: &[String], postgres: Option<u16>) -> Result<End, Failure> {
+    async fn run_inputs(
+        &mut self,
+        files: &[PathBuf],
+        texts: &[String],
+        postgres: Option<u16>,
+    ) -> Result<ShellExitReason, Failure> {
         let has_text = !files.is_empty() || !texts.is_empty();
         for file in files {
             let text = if file.as_os_str() == "-" { read_stdin() } else { std::fs::read_to_string(file) };
             let text = text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
-            self.run_all(&text).await?;
+            self.run_statements(&text).await?;
         }
         for text in texts {
-            self.run_all(text).await?;
+            self.run_statements(text).await?;
         }
         if let Some(port) = postgres {
-            return serve_postgres(self.session.clone(), port).await.map(|()| End::ExitRequested);
+            return serve_postgres(self.session.clone(), port).await.map(|()| ShellExitReason::ExitRequested);
         }
         match (has_text, io::stdin().is_terminal()) {
-            (true, _) => Ok(End::EndOfInput),
-            (false, true) => self.run_interactive().await.map(|()| End::ExitRequested),
+            (true, _) => Ok(ShellExitReason::EndOfInput),
+            (false, true) => self.run_interactive().await.map(|()| ShellExitReason::ExitRequested),
             (false, false) => {
                 let text =
                     read_stdin().map_err(|error| Failure::msg(format!("failed to read standard input: {error}")))?;
-                self.run_all(&text).await.map(|()| End::EndOfInput)
+                self.run_statements(&text).await.map(|()| ShellExitReason::EndOfInput)
             }
         }
     }
 
     /// Runs statements in order, stopping at the first error.
-    async fn run_all(&mut self, text: &str) -> Result<(), Failure> {
+    async fn run_statements(&mut self, text: &str) -> Result<(), Failure> {
         for (at, statement) in sql_planner::split_statements(text) {
             let outcome = match self.session.execute(statement).await {
                 Err(sql_server::Error::InvalidStatement(mut error)) => {
@@ -123,7 +128,7 @@ impl Shell {
                 PromptInput::Canceled => continue,
                 PromptInput::End => return Ok(()),
             };
-            match self.run_all(&text).await {
+            match self.run_statements(&text).await {
                 Err(Failure::Message(sentence)) => eprintln!("{sentence}"),
                 outcome => outcome?,
             }
@@ -150,9 +155,9 @@ impl Shell {
             }
             StatementOutcome::Transient(transient_query) => self.print_results(&self.session, &transient_query).await,
             StatementOutcome::Row { columns, row } => {
-                let mut rows = Rows::new(&columns, format);
-                sql_server::Sink::push(&mut rows, &row).map_err(rows::to_failure)?;
-                rows.end()
+                let mut rows = RowPrinter::new(&columns, format);
+                sql_server::RowSink::push(&mut rows, &row).map_err(rows::to_failure)?;
+                rows.finish()
             }
             StatementOutcome::Insert(record) => Ok(self.session.insert(record).await?),
             StatementOutcome::DeleteTopic(topic) => {
@@ -160,11 +165,11 @@ impl Shell {
             }
             StatementOutcome::Persistent(query) => self.start_query(query).await,
             StatementOutcome::Queries => {
-                let row = |query: &sql_server::Listed| {
+                let row = |query: &sql_server::QuerySummary| {
                     vec![query.id.clone(), query.state.ksql_name().to_owned(), query.into.clone(), query.topic.clone()]
                 };
                 let rows: Vec<Vec<String>> =
-                    self.queries.iter().flat_map(Queries::list).map(|query| row(&query)).collect();
+                    self.queries.iter().flat_map(QueryRunner::list).map(|query| row(&query)).collect();
                 print_rows(format, &["Query", "State", "Writes", "Topic"], &rows)
             }
             StatementOutcome::ControlQuery { action, query } => {
@@ -191,12 +196,12 @@ impl Shell {
         if self.queries.is_none() {
             let options = query_options(&self.session.client, &self.cluster).await?;
             let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
-            self.queries = Some(Queries::new(&self.cluster, options, report)?);
+            self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
         }
-        self.started_queries += 1;
+        self.started_query_count += 1;
         let (name, topic) = (&query.into.name, &query.into.topic);
         let (id, application) =
-            (format!("{}_{name}_{}", query.kind, self.started_queries), format!("sql-{}", to_file_name(&query.id)));
+            (format!("{}_{name}_{}", query.kind, self.started_query_count), format!("sql-{}", to_file_name(&query.id)));
         let message = format!("writing {name} to topic {topic} until this process exits");
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
@@ -206,14 +211,14 @@ impl Shell {
     }
 
     async fn print_results(&self, session: &Session, query: &Arc<TransientQuery>) -> Result<(), Failure> {
-        let mut rows = Rows::new(&query.columns, self.connection.output);
+        let mut rows = RowPrinter::new(&query.columns, self.connection.output);
         session.run_query(query, &mut rows).await.map_err(rows::to_failure)?;
-        rows.end()?;
-        if query.skipped_records() > 0 {
+        rows.finish()?;
+        if query.skipped_record_count() > 0 {
             let topics = query.topics().join(", ");
             eprintln!(
                 "thalweg: skipped {} records of {topics} that are not in the declared format",
-                query.skipped_records()
+                query.skipped_record_count()
             );
         }
         Ok(())
@@ -238,8 +243,10 @@ fn to_file_name(name: &str) -> String {
 /// Serves Postgres clients until the process receives a shutdown signal.
 async fn serve_postgres(session: Session, port: u16) -> Result<(), Failure> {
     let cannot = |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
-    let options =
-        ListenerOptions { limits: sql_server::postgres_limits(&Limits::default()), ..ListenerOptions::default() };
+    let options = ListenerOptions {
+        limits: sql_server::postgres_limits(&ListenerLimits::default()),
+        ..ListenerOptions::default()
+    };
     let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
     let mut endings = ShutdownSignals::new()?;
     output::print_line(format_args!("ready {}", listener.address()))?;
@@ -252,11 +259,11 @@ async fn serve_postgres(session: Session, port: u16) -> Result<(), Failure> {
 
 fn print_rows(format: Format, columns: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     if format == Format::Text {
-        return output::table(columns, rows);
+        return output::print_table(columns, rows);
     }
     for row in rows {
         let fields = columns.iter().zip(row).map(|(column, cell)| ((*column).to_owned(), json!(cell)));
-        output::json(&serde_json::Value::Object(fields.collect()))?;
+        output::print_json_line(&serde_json::Value::Object(fields.collect()))?;
     }
     Ok(())
 }

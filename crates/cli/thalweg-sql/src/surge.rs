@@ -22,7 +22,7 @@ const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
 const PARTITIONS: i32 = 4;
 const DRIVER_COUNT: usize = 2_000;
 /// Number of events produced per `PRODUCE_INTERVAL`.
-const EVENTS: usize = 10;
+const EVENTS_PER_INTERVAL: usize = 10;
 const PRODUCE_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of events produced with `--once`. All of their timestamps fall within the same minute, so that the final
 /// counts for that minute include every ride.
@@ -72,16 +72,16 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
 
 /// Prints the SQL statements that compute the prices, and starts running them.
 async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
-    print_line(surge::SQL)?;
+    print_line(surge::TOPOLOGY_SQL)?;
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, dir, None)?;
-    let session = engine.entry().session(client.clone());
-    for (_, statement) in sql_planner::split_statements(surge::SQL) {
-        session.change(statement).await?;
+    let session = engine.session_factory().session(client.clone());
+    for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
+        session.submit_command(statement).await?;
     }
     Ok(engine)
 }
 
-async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(), Failure> {
+async fn produce_event(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(), Failure> {
     let mut value = Vec::new();
     let (topic, key) = match event {
         Event::Ride(key, ride) => {
@@ -106,8 +106,8 @@ async fn produce_events(client: &Client) -> Result<(), Failure> {
     let mut ticks = tokio::time::interval(PRODUCE_INTERVAL);
     loop {
         ticks.tick().await;
-        for _ in 0..EVENTS {
-            write(&producer, city.next_event(), now_ms()).await?;
+        for _ in 0..EVENTS_PER_INTERVAL {
+            produce_event(&producer, city.next_event(), now_ms()).await?;
         }
     }
 }
@@ -130,15 +130,15 @@ async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
                 free.insert(name.clone(), driver.free.then(|| surge::grid_cell(driver.lat, driver.lon)));
             }
         }
-        write(&producer, event, minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64).await?;
+        produce_event(&producer, event, minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64).await?;
     }
     producer.flush().await?;
-    let (mut prices, started) = (Prices::read(client).await?, Instant::now());
+    let (mut prices, started) = (PriceTable::read(client).await?, Instant::now());
     let drivers = free.values().flatten().filter(|cell| cells.contains(*cell)).count() as i64;
-    while prices.totals() != (rides, drivers) {
+    while prices.ride_and_driver_totals() != (rides, drivers) {
         prices.poll().await?;
     }
-    for row in prices.rows() {
+    for row in prices.format_top_rows() {
         print_line(row)?;
     }
     let (rides, millis) = (format_thousands(rides.unsigned_abs()), started.elapsed().as_millis());
@@ -147,14 +147,14 @@ async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
 
 /// Shows the prices as they change.
 async fn watch_prices(client: &Client) -> Result<(), Failure> {
-    let mut prices = Prices::read(client).await?;
+    let mut prices = PriceTable::read(client).await?;
     let (mut ticks, mut printed_lines) = (tokio::time::interval(REFRESH_INTERVAL), 0);
     let is_terminal = io::stdout().is_terminal();
     loop {
         tokio::select! {
             polled = prices.poll() => polled?,
             _ = ticks.tick() => {
-                let mut rows = prices.rows();
+                let mut rows = prices.format_top_rows();
                 if printed_lines > 0 && is_terminal {
                     // Move the cursor back to the first row and clear everything below it.
                     rows[0].insert_str(0, &format!("\x1b[{printed_lines}A\x1b[J"));
@@ -167,19 +167,19 @@ async fn watch_prices(client: &Client) -> Result<(), Failure> {
 }
 
 /// A local copy of the table of prices per grid cell that the surge pricing application writes.
-struct Prices {
+struct PriceTable {
     consumer: Consumer,
     cells: BTreeMap<String, Price>,
 }
 
-impl Prices {
-    async fn read(client: &Client) -> Result<Prices, Failure> {
+impl PriceTable {
+    async fn read(client: &Client) -> Result<PriceTable, Failure> {
         let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
         for partition in 0..PARTITIONS {
             consumer.assign(TOPICS[2], partition, Start::Earliest).await?;
         }
-        Ok(Prices { consumer, cells: BTreeMap::new() })
+        Ok(PriceTable { consumer, cells: BTreeMap::new() })
     }
 
     async fn poll(&mut self) -> Result<(), Failure> {
@@ -205,13 +205,13 @@ impl Prices {
 
     /// Returns the total number of rides and the total number of available drivers, counting only grid cells that have
     /// rides.
-    fn totals(&self) -> (i64, i64) {
+    fn ride_and_driver_totals(&self) -> (i64, i64) {
         let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
         self.cells.values().fold((0, 0), add)
     }
 
     /// Formats the most expensive cells as table rows.
-    fn rows(&self) -> Vec<String> {
+    fn format_top_rows(&self) -> Vec<String> {
         let mut cells: Vec<(&String, &Price)> = self.cells.iter().collect();
         cells.sort_by(|(_, one), (_, other)| {
             other.surge.total_cmp(&one.surge).then_with(|| other.requests.cmp(&one.requests))

@@ -53,7 +53,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Demo(command) => demo::run(&command),
         Command::Security(command) => security::run(&command),
         Command::Storage(command) => storage::run(command),
-        Command::Completion(command) => shell::complete(&command),
+        Command::Completion(command) => shell::print_completion_script(&command),
         Command::Man(command) => shell::write_man_pages(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),

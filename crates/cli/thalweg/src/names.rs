@@ -6,7 +6,7 @@ use regex::Regex;
 use types::ErrorCode;
 
 /// Fails unless the cluster has all of these brokers, fenced or not.
-pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(), Failure> {
+pub(crate) fn check_brokers_exist(cluster: &ClusterDescription, named: &[i32]) -> Result<(), Failure> {
     let known: Vec<i32> = cluster.brokers.iter().map(|(node, _)| node.id).collect();
     let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
     let known = known.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
@@ -48,19 +48,19 @@ fn parse_topic_arg(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
 }
 
 /// Returns a predicate for topic names that match one of `words`. Every name matches if there are no words.
-pub(crate) fn filter(words: &[String]) -> Result<impl Fn(&str) -> bool, Failure> {
+pub(crate) fn topic_name_predicate(words: &[String]) -> Result<impl Fn(&str) -> bool, Failure> {
     let patterns = words.iter().map(|word| parse_topic_arg(word)).collect::<Result<Vec<_>, _>>()?;
     Ok(move |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(name)))
 }
 
 /// Returns the non-internal topics that match `pattern`, sorted by name.
-async fn matching(admin: &Admin, pattern: &Regex) -> Result<Vec<TopicMetadata>, Failure> {
+async fn topics_matching(admin: &Admin, pattern: &Regex) -> Result<Vec<TopicMetadata>, Failure> {
     let all = admin.list_topics().await?;
     Ok(all.into_iter().filter(|topic| !topic.internal && pattern.is_match(&topic.name)).collect())
 }
 
 /// Looks up a topic by name.
-pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
+pub(crate) async fn find_topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
     admin.describe_topic(name).await.map_err(|error| explain_unknown_topic(name, error))
 }
 
@@ -76,12 +76,12 @@ pub(crate) fn explain_unknown_topic(name: &str, error: client::Error) -> Failure
 
 /// Resolves names and patterns to topics, in argument order and without duplicates. Fails if an argument matches no
 /// topic.
-pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicMetadata>, Failure> {
+pub(crate) async fn resolve_topic_args(admin: &Admin, words: &[String]) -> Result<Vec<TopicMetadata>, Failure> {
     let mut found: Vec<TopicMetadata> = Vec::new();
     for word in words {
         let topics = match parse_topic_arg(word)? {
-            TopicNameOrPattern::Name(name) => vec![topic(admin, name).await?],
-            TopicNameOrPattern::Pattern(pattern) => matching(admin, &pattern).await?,
+            TopicNameOrPattern::Name(name) => vec![find_topic(admin, name).await?],
+            TopicNameOrPattern::Pattern(pattern) => topics_matching(admin, &pattern).await?,
         };
         if topics.is_empty() {
             return Err(no_match_error(word));
@@ -103,7 +103,7 @@ pub(crate) async fn topics_to_delete(admin: &Admin, words: &[String], lenient: b
         match parse_topic_arg(word)? {
             TopicNameOrPattern::Name(name) => found.push(name.to_owned()),
             TopicNameOrPattern::Pattern(pattern) => {
-                let topics = matching(admin, &pattern).await?;
+                let topics = topics_matching(admin, &pattern).await?;
                 if topics.is_empty() && !lenient {
                     return Err(no_match_error(word));
                 }
@@ -125,7 +125,9 @@ mod tests {
 
     #[test]
     fn topic_argument_is_treated_as_a_pattern_if_it_is_not_a_legal_topic_name() {
-        let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("the pattern should be valid")(name);
+        let matches = |word: &str, name: &str| {
+            topic_name_predicate(&[word.to_owned()]).expect("the pattern should be valid")(name)
+        };
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));
         assert!(!matches("ides.*", "rides") && matches("^rid", "rides") && !matches("^ides", "rides"));

@@ -20,7 +20,7 @@ pub(crate) enum Position {
 }
 
 /// Parses one of the [`POSITION_FORMATS`], or its equivalent in other tools.
-pub(crate) fn position(text: &str) -> Result<Position, String> {
+pub(crate) fn parse_position(text: &str) -> Result<Position, String> {
     match text {
         "earliest" | "beginning" | "start" | "oldest" => return Ok(Position::At(Start::Earliest)),
         "latest" | "end" | "newest" => return Ok(Position::At(Start::Latest)),
@@ -101,17 +101,17 @@ mod tests {
 
     #[test]
     fn parses_positions_including_kcat_and_rpk_syntax() {
-        assert_eq!(position("earliest"), Ok(Position::At(Start::Earliest)));
-        assert_eq!(position("end"), Ok(Position::At(Start::Latest)));
-        assert_eq!(position("17"), Ok(Position::At(Start::Offset(17))));
-        assert_eq!(position("-5"), Ok(Position::BeforeEnd(5)));
-        assert_eq!(position("@17"), Ok(Position::At(Start::Timestamp(17))));
-        assert_eq!(position("s@17"), Ok(Position::At(Start::Timestamp(17))));
-        assert_eq!(position("2026-11-24T10:00Z"), Ok(Position::At(Start::Timestamp(1_795_514_400_000))));
+        assert_eq!(parse_position("earliest"), Ok(Position::At(Start::Earliest)));
+        assert_eq!(parse_position("end"), Ok(Position::At(Start::Latest)));
+        assert_eq!(parse_position("17"), Ok(Position::At(Start::Offset(17))));
+        assert_eq!(parse_position("-5"), Ok(Position::BeforeEnd(5)));
+        assert_eq!(parse_position("@17"), Ok(Position::At(Start::Timestamp(17))));
+        assert_eq!(parse_position("s@17"), Ok(Position::At(Start::Timestamp(17))));
+        assert_eq!(parse_position("2026-11-24T10:00Z"), Ok(Position::At(Start::Timestamp(1_795_514_400_000))));
         for hour in ["1h", "-1h", "@-1h", "PT1H", "60m"] {
-            assert_eq!(position(hour), Ok(Position::MillisAgo(3_600_000)), "{hour}");
+            assert_eq!(parse_position(hour), Ok(Position::MillisAgo(3_600_000)), "{hour}");
         }
-        assert!(position("yesterday").is_err());
+        assert!(parse_position("yesterday").is_err());
     }
 
     #[test]

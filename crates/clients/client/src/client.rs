@@ -7,7 +7,7 @@ pub(crate) mod idle_waits;
 pub(crate) mod members;
 
 use crate::client::idle_waits::SharedIdleWaits;
-use crate::client::members::Members;
+use crate::client::members::HeartbeatScheduler;
 use crate::error::{AdvertisedUnreachable, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
@@ -119,10 +119,10 @@ impl Drop for OwnedConnectionPool {
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<ClientInner>,
 }
 
-struct Inner {
+struct ClientInner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     next_pool_id: AtomicU32,
@@ -135,8 +135,8 @@ struct Inner {
     last_cleanup_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
     /// The advertised addresses that have been connected to successfully.
-    reached_addresses: Mutex<BTreeSet<String>>,
-    pub(crate) members: Members,
+    known_reachable_addresses: Mutex<BTreeSet<String>>,
+    pub(crate) members: HeartbeatScheduler,
     pub(crate) idle_waits: SharedIdleWaits,
 }
 
@@ -161,7 +161,7 @@ impl Client {
         if let Some(bad) = addresses.iter().find(|address| !is_host_and_port(address)) {
             return Err(Error::Invalid(format!("`{}` is not HOST:PORT", bad.escape_debug())));
         }
-        let inner = Inner {
+        let inner = ClientInner {
             bootstrap: addresses,
             options,
             next_pool_id: AtomicU32::new(PoolId::FIRST_OWNED_POOL_ID),
@@ -169,8 +169,8 @@ impl Client {
             channels: tokio::sync::Mutex::new(BTreeMap::new()),
             last_cleanup_at: Mutex::new(Instant::now()),
             metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
-            reached_addresses: Mutex::default(),
-            members: Members::default(),
+            known_reachable_addresses: Mutex::default(),
+            members: HeartbeatScheduler::default(),
             idle_waits: SharedIdleWaits::default(),
         };
         let client = Client { inner: Arc::new(inner) };
@@ -193,7 +193,7 @@ impl Client {
     }
 
     /// Returns the shared state of the group members that use this client.
-    pub(crate) fn members(&self) -> &Members {
+    pub(crate) fn heartbeat_scheduler(&self) -> &HeartbeatScheduler {
         &self.inner.members
     }
 
@@ -229,7 +229,7 @@ impl Client {
         let broker = metadata.brokers.get(&node).ok_or_else(|| {
             Error::broker(format!("broker {node} is unknown"), types::ErrorCode::LeaderNotAvailable.code(), None)
         })?;
-        match self.connect_to(&metadata, broker).await {
+        match self.connect_to_broker(&metadata, broker).await {
             Ok(channel) => {
                 channels.insert((pool, node), channel.clone());
                 Ok(channel)
@@ -258,17 +258,17 @@ impl Client {
     /// Connects to a broker at its advertised address. Logs a warning early if that address has never been reached,
     /// because it may be misconfigured. Without the warning, the client would retry silently for as long as a broker
     /// restart can take.
-    fn connect_to<'a>(
+    fn connect_to_broker<'a>(
         &'a self,
         metadata: &'a ClusterMetadata,
         broker: &'a BrokerNode,
     ) -> BoxedRequestFuture<'a, Channel> {
-        Box::pin(self.try_connect_to(metadata, broker))
+        Box::pin(self.try_connect_to_broker(metadata, broker))
     }
 
-    async fn try_connect_to(&self, metadata: &ClusterMetadata, broker: &BrokerNode) -> Result<Channel, Error> {
+    async fn try_connect_to_broker(&self, metadata: &ClusterMetadata, broker: &BrokerNode) -> Result<Channel, Error> {
         let address = broker.address();
-        let was_reached = self.inner.reached_addresses.lock().contains(&address);
+        let was_reached = self.inner.known_reachable_addresses.lock().contains(&address);
         let advertised = |reason: String| AdvertisedUnreachable {
             broker: broker.id,
             address: address.clone(),
@@ -287,7 +287,7 @@ impl Client {
         };
         match connected {
             Ok(channel) => {
-                let mut reached = self.inner.reached_addresses.lock();
+                let mut reached = self.inner.known_reachable_addresses.lock();
                 reached.retain(|known| metadata.brokers.values().any(|broker| broker.address() == *known));
                 reached.insert(broker.address());
                 Ok(channel)
@@ -395,7 +395,7 @@ impl Client {
     /// # Errors
     /// Fails if there is no common version or the connection fails.
     pub async fn send<R: Request + Encode>(&self, channel: &Channel, request: &R) -> Result<ResponseFrame<R>, Error> {
-        let version = channel.negotiate::<R>(0..=i16::MAX)?;
+        let version = channel.negotiate_version::<R>(0..=i16::MAX)?;
         Ok(channel.send(request, version).await?)
     }
 
@@ -421,7 +421,7 @@ impl Client {
             )));
         }
         // Version 4 is the first that can disable topic auto-creation. Every broker since 0.11 supports it.
-        let version = channel.negotiate::<MetadataRequest<'_>>(4..=i16::MAX)?;
+        let version = channel.negotiate_version::<MetadataRequest<'_>>(4..=i16::MAX)?;
         let named = |name: &&str| MetadataRequestTopic {
             name: Some(Cow::Owned((*name).to_owned())),
             ..MetadataRequestTopic::default()
@@ -433,7 +433,7 @@ impl Client {
         };
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
-        Error::check("cannot describe the cluster", response.error_code, None)?;
+        Error::check_error_code("cannot describe the cluster", response.error_code, None)?;
         let mut shared = self.inner.metadata.lock();
         // Update the metadata in place, because copying it is expensive in a cluster with many topics. `make_mut`
         // clones it only if a reader still holds a snapshot.
@@ -473,7 +473,7 @@ impl Client {
     pub async fn refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
         // Use an explicit retry loop instead of passing an async closure. The producer's task must be `Send`, and the
         // compiler cannot yet prove that for async closures.
-        let mut retry = self.retry();
+        let mut retry = self.new_retry_state();
         loop {
             match self.try_refresh_topic(topic, create).await {
                 Ok(found) => return Ok(found),
@@ -504,7 +504,7 @@ impl Client {
         {
             return Ok(known.leader);
         }
-        let mut retry = self.retry();
+        let mut retry = self.new_retry_state();
         loop {
             match self.find_leader(topic, partition).await {
                 Ok(leader) => return Ok(leader),
@@ -571,7 +571,7 @@ impl Client {
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
         fatal: impl Fn(&Error) -> bool,
     ) -> Result<T, Error> {
-        let mut retry = self.retry();
+        let mut retry = self.new_retry_state();
         loop {
             match attempt().await {
                 Ok(value) => return Ok(value),
@@ -581,8 +581,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn retry(&self) -> Retry {
-        Retry { started_at: Instant::now(), backoff: INITIAL_BACKOFF, timeout: self.inner.options.api_timeout }
+    pub(crate) fn new_retry_state(&self) -> RetryState {
+        RetryState { started_at: Instant::now(), backoff: INITIAL_BACKOFF, timeout: self.inner.options.api_timeout }
     }
 }
 
@@ -599,13 +599,13 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
 }
 
 /// The backoff and deadline of a retry loop.
-pub(crate) struct Retry {
+pub(crate) struct RetryState {
     started_at: Instant,
     backoff: Duration,
     timeout: Duration,
 }
 
-impl Retry {
+impl RetryState {
     /// Backs off before the next attempt.
     ///
     /// # Errors

@@ -14,11 +14,11 @@ mod streams_membership;
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::consumer::idle_wait::IdleWaitRegistration;
 use crate::error::Error;
-use crate::fetch_types::{Isolation, Key};
+use crate::fetch_types::{Isolation, TopicPartitionKey};
 pub use assignor::{Assignment, Assignor, Subscription};
 pub use membership::{GroupMetadata, Membership, MembershipOptions};
 use network::ResponseFrame;
-pub(crate) use offsets::{EARLIEST, LATEST};
+pub(crate) use offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::wire::Records;
@@ -102,7 +102,7 @@ impl Default for ConsumerOptions {
 
 /// The consumer's state for an assigned partition.
 #[derive(Clone, Debug)]
-struct Assigned {
+struct AssignedPartition {
     position: i64,
     high_watermark: i64,
     last_stable_offset: i64,
@@ -116,8 +116,8 @@ struct Assigned {
     latest_leader_epoch: (Uuid, i32),
 }
 
-impl Assigned {
-    fn state(&self) -> FetchState {
+impl AssignedPartition {
+    fn fetch_state(&self) -> FetchState {
         FetchState { position: self.position, generation: self.generation, leader: self.latest_leader_epoch }
     }
 }
@@ -133,9 +133,9 @@ struct FetchState {
 }
 
 /// A completed fetch.
-struct Fetched {
+struct CompletedFetch {
     node: i32,
-    requested: BTreeMap<Key, FetchState>,
+    requested: BTreeMap<TopicPartitionKey, FetchState>,
     ids: BTreeMap<Uuid, Arc<str>>,
     /// The fetch response, or `None` if the consumer sent no fetch of its own and only waited for the client's shared
     /// long poll to report new data.
@@ -166,9 +166,9 @@ pub struct Consumer {
     client: Client,
     pool: OwnedConnectionPool,
     options: ConsumerOptions,
-    assigned: BTreeMap<Key, Assigned>,
-    in_flight: JoinSet<Fetched>,
-    busy_nodes: BTreeSet<i32>,
+    assigned: BTreeMap<TopicPartitionKey, AssignedPartition>,
+    in_flight_fetches: JoinSet<CompletedFetch>,
+    nodes_with_pending_fetch: BTreeSet<i32>,
     /// For each broker, the number of fetch responses that may have reached the size limit. This count determines how
     /// far the partition order is rotated in the next fetch to that broker.
     full_response_counts: BTreeMap<i32, usize>,
@@ -187,15 +187,16 @@ impl Consumer {
     #[must_use]
     pub fn new(client: Client, options: ConsumerOptions) -> Consumer {
         let pool = client.new_pool();
-        let (assigned, in_flight, busy_nodes) = (BTreeMap::new(), JoinSet::new(), BTreeSet::new());
+        let (assigned, in_flight_fetches, nodes_with_pending_fetch) =
+            (BTreeMap::new(), JoinSet::new(), BTreeSet::new());
         let idle_nodes = BTreeSet::new();
         Consumer {
             client,
             pool,
             options,
             assigned,
-            in_flight,
-            busy_nodes,
+            in_flight_fetches,
+            nodes_with_pending_fetch,
             full_response_counts: BTreeMap::new(),
             idle_nodes,
             idle_waits: BTreeMap::new(),
@@ -213,14 +214,19 @@ impl Consumer {
             Start::Offset(offset) if offset >= 0 => offset,
             Start::Offset(offset) => return Err(Error::Invalid(format!("{offset} is not a valid offset"))),
             Start::Earliest => {
-                self.client.list_offset(topic, partition, offsets::EARLIEST, self.options.isolation).await?.0
+                self.client.list_offset(topic, partition, offsets::EARLIEST_TIMESTAMP, self.options.isolation).await?.0
             }
             Start::Latest => {
-                self.client.list_offset(topic, partition, offsets::LATEST, self.options.isolation).await?.0
+                self.client.list_offset(topic, partition, offsets::LATEST_TIMESTAMP, self.options.isolation).await?.0
             }
             Start::Timestamp(millis) => {
                 match self.client.list_offset(topic, partition, millis, self.options.isolation).await?.0 {
-                    -1 => self.client.list_offset(topic, partition, offsets::LATEST, self.options.isolation).await?.0,
+                    -1 => {
+                        self.client
+                            .list_offset(topic, partition, offsets::LATEST_TIMESTAMP, self.options.isolation)
+                            .await?
+                            .0
+                    }
                     found => found,
                 }
             }
@@ -230,10 +236,10 @@ impl Consumer {
         Ok(position)
     }
 
-    fn set_position(&mut self, key: Key, position: i64) {
+    fn set_position(&mut self, key: TopicPartitionKey, position: i64) {
         self.generation_counter += 1;
         let generation = self.generation_counter;
-        let fresh = Assigned {
+        let fresh = AssignedPartition {
             position,
             high_watermark: -1,
             last_stable_offset: -1,
@@ -310,7 +316,7 @@ impl Consumer {
             let wake = self.next_retry();
             let fetched = tokio::select! {
                 biased;
-                Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => fetched,
+                Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => fetched,
                 () = tokio::time::sleep_until(wake) => continue,
             };
             let fetched =
@@ -327,9 +333,9 @@ impl Consumer {
 
     async fn start_fetches(&mut self) -> Result<(), Error> {
         let now = Instant::now();
-        let mut by_node: BTreeMap<i32, Vec<Key>> = BTreeMap::new();
-        let ready = |assigned: &Assigned| !assigned.is_paused && assigned.retry_at.is_none_or(|at| at <= now);
-        let keys: Vec<Key> =
+        let mut by_node: BTreeMap<i32, Vec<TopicPartitionKey>> = BTreeMap::new();
+        let ready = |assigned: &AssignedPartition| !assigned.is_paused && assigned.retry_at.is_none_or(|at| at <= now);
+        let keys: Vec<TopicPartitionKey> =
             self.assigned.iter().filter(|(_, assigned)| ready(assigned)).map(|(key, _)| key.clone()).collect();
         for key in keys {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
@@ -337,7 +343,7 @@ impl Consumer {
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
             if !self.try_update_leader_epoch(&key) {
                 self.back_off_partitions([&key]);
-            } else if !self.busy_nodes.contains(&leader) {
+            } else if !self.nodes_with_pending_fetch.contains(&leader) {
                 by_node.entry(leader).or_default().push(key);
             }
         }
@@ -349,7 +355,7 @@ impl Consumer {
 
     /// Records the leader epoch that the client's metadata has for a partition. Returns false if that metadata is
     /// stale, meaning that the consumer has already fetched with a later epoch.
-    fn try_update_leader_epoch(&mut self, key: &Key) -> bool {
+    fn try_update_leader_epoch(&mut self, key: &TopicPartitionKey) -> bool {
         let metadata = self.client.metadata();
         let Some(assigned) = self.assigned.get_mut(key) else { return true };
         let (Some(topic), Some(partition)) = (metadata.topics.get(&*key.0), metadata.partition(&key.0, key.1)) else {
@@ -365,20 +371,20 @@ impl Consumer {
         !is_stale
     }
 
-    fn start_fetch(&mut self, node: i32, keys: Vec<Key>) {
+    fn start_fetch(&mut self, node: i32, keys: Vec<TopicPartitionKey>) {
         let (mut requested, mut positions) = (BTreeMap::new(), BTreeMap::new());
         for key in keys {
             let Some(assigned) = self.assigned.get_mut(&key) else { continue };
             assigned.retry_at = None;
             positions.insert(key.clone(), assigned.position);
-            requested.insert(key, assigned.state());
+            requested.insert(key, assigned.fetch_state());
         }
-        self.busy_nodes.insert(node);
+        self.nodes_with_pending_fetch.insert(node);
         if let Some(data_ready) = self.join_shared_poll(node, &positions) {
-            self.in_flight.spawn(async move {
+            self.in_flight_fetches.spawn(async move {
                 // Time out so that a lost notification cannot stall the consumer.
                 let _ = tokio::time::timeout(WAIT_MAX, data_ready).await;
-                Fetched { node, requested, ids: BTreeMap::new(), response: Ok(None) }
+                CompletedFetch { node, requested, ids: BTreeMap::new(), response: Ok(None) }
             });
             return;
         }
@@ -387,9 +393,9 @@ impl Consumer {
         let wait = self.options.max_wait;
         let request = fetch_request(&self.options, topics, wait);
         let (client, pool) = (self.client.clone(), *self.pool);
-        self.in_flight.spawn(async move {
-            let response = fetch(&client, pool, node, request, wait).await.map(Some);
-            Fetched { node, requested, ids, response }
+        self.in_flight_fetches.spawn(async move {
+            let response = send_fetch(&client, pool, node, request, wait).await.map(Some);
+            CompletedFetch { node, requested, ids, response }
         });
     }
 
@@ -398,11 +404,11 @@ impl Consumer {
     fn join_shared_poll(
         &mut self,
         node: i32,
-        positions: &BTreeMap<Key, i64>,
+        positions: &BTreeMap<TopicPartitionKey, i64>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         // Do not rely on the shared long poll while any partition is paused or in backoff, because that partition may
         // need to be fetched again at any moment.
-        let needs_own_fetch = |assigned: &Assigned| assigned.is_paused || assigned.retry_at.is_some();
+        let needs_own_fetch = |assigned: &AssignedPartition| assigned.is_paused || assigned.retry_at.is_some();
         let is_idle = self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
         if !(self.options.shared_long_poll && is_idle) {
             self.idle_waits.remove(&node);
@@ -415,8 +421,8 @@ impl Consumer {
     }
 
     /// Handles a fetch response: advances positions and queues the records.
-    async fn handle_response(&mut self, fetched: Fetched) -> Result<(), Error> {
-        self.busy_nodes.remove(&fetched.node);
+    async fn handle_response(&mut self, fetched: CompletedFetch) -> Result<(), Error> {
+        self.nodes_with_pending_fetch.remove(&fetched.node);
         self.idle_nodes.remove(&fetched.node);
         let before = self.ready.len();
         let frame = match fetched.response {
@@ -453,7 +459,7 @@ impl Consumer {
             for data in &topic.partitions {
                 let key = (Arc::clone(&name), data.partition_index);
                 let Some(&requested) = fetched.requested.get(&key) else { continue };
-                if self.assigned.get(&key).is_some_and(|assigned| assigned.state() == requested) {
+                if self.assigned.get(&key).is_some_and(|assigned| assigned.fetch_state() == requested) {
                     let records = self.handle_partition(&frame, key, data, requested.position).await?;
                     self.ready.extend(records);
                 }
@@ -468,7 +474,7 @@ impl Consumer {
     async fn handle_partition(
         &mut self,
         frame: &Arc<ResponseFrame<FetchRequest<'static>>>,
-        key: Key,
+        key: TopicPartitionKey,
         data: &PartitionData<'_>,
         position: i64,
     ) -> Result<Option<PartitionRecords>, Error> {
@@ -485,20 +491,20 @@ impl Consumer {
             assigned.high_watermark != data.high_watermark || assigned.last_stable_offset != data.last_stable_offset;
         assigned.high_watermark = data.high_watermark;
         assigned.last_stable_offset = data.last_stable_offset;
-        let fetched = records::Fetched { frame, key: &key, data, bytes, position };
+        let fetched = records::FetchedPartition { frame, key: &key, data, bytes, position };
         let records = PartitionRecords::new(&fetched, &self.options)?;
         assigned.position = records.next_offset();
         let has_new_data = moved || assigned.position > position;
         Ok(has_new_data.then_some(records))
     }
 
-    async fn handle_error(&mut self, key: Key, code: i16, position: i64) -> Result<(), Error> {
+    async fn handle_error(&mut self, key: TopicPartitionKey, code: i16, position: i64) -> Result<(), Error> {
         let error = Error::broker(format!("cannot read {}-{} at offset {position}", key.0, key.1), code, None);
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
             let start = match self.options.offset_reset {
                 OffsetResetPolicy::Fail => return Err(error),
-                OffsetResetPolicy::Earliest => offsets::EARLIEST,
-                OffsetResetPolicy::Latest => offsets::LATEST,
+                OffsetResetPolicy::Earliest => offsets::EARLIEST_TIMESTAMP,
+                OffsetResetPolicy::Latest => offsets::LATEST_TIMESTAMP,
             };
             let found = self.client.list_offset(&key.0, key.1, start, self.options.isolation).await?.0;
             self.set_position(key, found);
@@ -512,7 +518,7 @@ impl Consumer {
     }
 
     /// Backs off these partitions briefly and invalidates their cached leaders.
-    fn back_off_partitions<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
+    fn back_off_partitions<'a>(&mut self, keys: impl IntoIterator<Item = &'a TopicPartitionKey>) {
         for key in keys {
             self.client.invalidate_topic(&key.0);
             if let Some(assigned) = self.assigned.get_mut(key) {
@@ -528,7 +534,7 @@ impl Consumer {
 /// Builds the topics of a Fetch request, and a map from topic ID to name.
 pub(crate) fn fetch_topics(
     client: &Client,
-    positions: &BTreeMap<Key, i64>,
+    positions: &BTreeMap<TopicPartitionKey, i64>,
     partition_bytes: i32,
 ) -> (Vec<FetchTopic<'static>>, BTreeMap<Uuid, Arc<str>>) {
     let metadata = client.metadata();
@@ -586,7 +592,7 @@ pub(crate) fn fetch_request(
     }
 }
 
-pub(crate) async fn fetch(
+pub(crate) async fn send_fetch(
     client: &Client,
     pool: PoolId,
     node: i32,
@@ -596,7 +602,7 @@ pub(crate) async fn fetch(
     let channel = client.channel(pool, node).await?;
     let with_ids = request.topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
     // Version 4 is the first that supports record batch format 2. Version 13 and later use topic IDs (KIP-516).
-    let version = channel.negotiate::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
+    let version = channel.negotiate_version::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
     let timeout = client.options().channel.request_timeout + wait;
     Ok(channel.send_with_timeout(&request, version, timeout).await?)
 }

@@ -89,7 +89,7 @@ impl Error {
     }
 
     /// Returns `Ok` for code 0 and a broker error otherwise.
-    pub(crate) fn check(context: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
+    pub(crate) fn check_error_code(context: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
         if code == 0 { Ok(()) } else { Err(Error::broker(context, code, message)) }
     }
 

@@ -12,4 +12,4 @@ pub enum Isolation {
     ReadCommitted,
 }
 
-pub(crate) type Key = (Arc<str>, i32);
+pub(crate) type TopicPartitionKey = (Arc<str>, i32);

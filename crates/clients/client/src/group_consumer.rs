@@ -6,7 +6,7 @@
 
 use crate::admin::{Admin, CommittedOffset, TopicPartition};
 use crate::client::Client;
-use crate::consumer::assignor::Range;
+use crate::consumer::assignor::RangeAssignor;
 use crate::consumer::membership::{Membership, MembershipOptions};
 use crate::consumer::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use crate::error::Error;
@@ -103,7 +103,7 @@ impl GroupConsumer {
             rebalance_timeout: options.rebalance_timeout,
         };
         GroupConsumer {
-            membership: Membership::new(client.clone(), membership, Box::new(Range)),
+            membership: Membership::new(client.clone(), membership, Box::new(RangeAssignor)),
             consumer: Consumer::new(client.clone(), options.consumer.clone()),
             client,
             options,

@@ -31,8 +31,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
+use transaction::TransactionManager;
 pub use transaction::TransactionOptions;
-use transaction::Transactions;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 /// The acknowledgments required before a record counts as sent (`acks`).
@@ -116,7 +116,7 @@ pub struct ProducerRecord<'a> {
 }
 
 impl<'a> ProducerRecord<'a> {
-    fn record(&self) -> NewRecord<'a> {
+    fn to_new_record(&self) -> NewRecord<'a> {
         NewRecord { timestamp: Timestamp(self.timestamp_ms), key: self.key, value: self.value, headers: self.headers }
     }
 }
@@ -180,7 +180,7 @@ struct ProducerShared {
     wake_sender: Notify,
     /// Wakes callers when buffer space is freed or all outstanding batches have completed.
     wake_callers: Notify,
-    transactions: Option<Arc<Transactions>>,
+    transactions: Option<Arc<TransactionManager>>,
 }
 
 /// A Kafka producer. Requires a Tokio runtime.
@@ -252,11 +252,11 @@ impl Producer {
                 let reason = "transactions require acks=all and an idempotent producer";
                 return Err(Error::Invalid(reason.to_owned()));
             }
-            Some(transactional) => Some(Arc::new(Transactions::start(&client, transactional.clone()).await?)),
+            Some(transactional) => Some(Arc::new(TransactionManager::start(&client, transactional.clone()).await?)),
             None => None,
         };
         let id = match &transactions {
-            Some(transactions) => Some(transactions.producer()),
+            Some(transactions) => Some(transactions.producer_id_and_epoch()),
             None if options.idempotent => init_producer_id(&client).await?,
             None => None,
         };
@@ -280,14 +280,14 @@ impl Producer {
     /// Fails if the topic cannot be found, the record is too large, or the producer has had a fatal error.
     pub async fn send(&self, topic: &str, record: &ProducerRecord<'_>) -> Result<Delivery, Error> {
         if let Some(transactions) = &self.shared.transactions {
-            transactions.join()?;
+            transactions.mark_transaction_started()?;
         }
         loop {
             let progress = self.shared.wake_callers.notified();
             let mut unknown = false;
             {
                 let mut accumulator = self.shared.accumulator.lock();
-                match accumulator.append(topic, record.partition, &record.record())? {
+                match accumulator.append(topic, record.partition, &record.to_new_record())? {
                     accumulator::RecordAppendResult::Appended { delivery, should_wake_sender } => {
                         drop(accumulator);
                         if should_wake_sender {
@@ -329,7 +329,7 @@ impl Producer {
 
     /// Waits until all records sent so far have succeeded or failed.
     async fn wait_for_outstanding(&self) {
-        self.shared.accumulator.lock().flush();
+        self.shared.accumulator.lock().begin_flush();
         self.shared.wake_sender.notify_one();
         loop {
             let progress = self.shared.wake_callers.notified();
@@ -348,7 +348,7 @@ impl Producer {
     ///
     /// Fails if the producer is not transactional or a transaction is already open.
     pub fn begin_transaction(&self) -> Result<(), Error> {
-        self.transactions()?.begin()
+        self.require_transactions()?.begin()
     }
 
     /// Adds a group's offsets to the transaction. The group resumes after these offsets if the transaction commits, and
@@ -362,7 +362,7 @@ impl Producer {
         member: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        self.transactions()?.commit_offsets(member, offsets).await
+        self.require_transactions()?.commit_offsets(member, offsets).await
     }
 
     /// Commits the transaction. Once this returns, `read_committed` consumers see all of its records.
@@ -372,13 +372,13 @@ impl Producer {
     /// Fails if a record could not be appended or the coordinator rejects the commit. The transaction then stays open
     /// and can only be aborted.
     pub async fn commit(&self) -> Result<(), Error> {
-        let transactions = self.transactions()?;
+        let transactions = self.require_transactions()?;
         self.flush().await?;
         if let Some(error) = self.shared.accumulator.lock().fatal_error() {
             return Err(error.clone());
         }
         transactions.end(true).await?;
-        self.shared.accumulator.lock().reset_after_transaction(transactions.producer());
+        self.shared.accumulator.lock().reset_after_transaction(transactions.producer_id_and_epoch());
         Ok(())
     }
 
@@ -388,7 +388,7 @@ impl Producer {
     ///
     /// Returns PRODUCER_FENCED if another producer has taken over the transactional ID. This producer is then unusable.
     pub async fn abort(&self) -> Result<(), Error> {
-        let transactions = self.transactions()?;
+        let transactions = self.require_transactions()?;
         let reason = Error::Invalid("the transaction was aborted".to_owned());
         let is_complete = self.shared.accumulator.lock().discard_unsent(&reason);
         self.wait_for_outstanding().await;
@@ -396,13 +396,13 @@ impl Producer {
         if !is_complete && transactions.needs_explicit_epoch_bump() {
             // Some batches were never appended, which leaves a gap in this epoch's sequence numbers. Get a new producer
             // epoch, because the broker would reject all later batches in the current one.
-            transactions.renew().await?;
+            transactions.bump_epoch().await?;
         }
-        self.shared.accumulator.lock().reset_after_transaction(transactions.producer());
+        self.shared.accumulator.lock().reset_after_transaction(transactions.producer_id_and_epoch());
         Ok(())
     }
 
-    fn transactions(&self) -> Result<&Transactions, Error> {
+    fn require_transactions(&self) -> Result<&TransactionManager, Error> {
         let transactions = self.shared.transactions.as_deref();
         transactions.ok_or_else(|| Error::Invalid("the producer has no transactional ID".to_owned()))
     }
@@ -438,7 +438,7 @@ async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, Produce
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Ok(None);
         }
-        Error::check("cannot get a producer ID", response.error_code, None)?;
+        Error::check_error_code("cannot get a producer ID", response.error_code, None)?;
         Ok(Some((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch))))
     };
     client.with_retries("cannot get a producer ID", attempt).await

@@ -92,14 +92,14 @@ struct Session {
     partitions: BTreeSet<TopicIdPartition>,
     /// Acknowledgments not yet sent to the broker.
     pending_acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
-    has_in_flight: bool,
+    has_in_flight_request: bool,
     /// Whether the last response contained no records.
     is_idle: bool,
     retry_at: Option<Instant>,
 }
 
 /// A completed fetch.
-struct Fetched {
+struct CompletedShareFetch {
     node: i32,
     partitions: BTreeSet<TopicIdPartition>,
     response: Result<ResponseFrame<ShareFetchRequest<'static>>, Error>,
@@ -140,7 +140,7 @@ pub struct ShareConsumer {
     last_heartbeat_ok: bool,
     assigned: BTreeSet<TopicIdPartition>,
     sessions: BTreeMap<i32, Session>,
-    in_flight: JoinSet<Fetched>,
+    in_flight_fetches: JoinSet<CompletedShareFetch>,
     ready: Vec<ShareRecords>,
 }
 
@@ -161,7 +161,7 @@ impl ShareConsumer {
             last_heartbeat_ok: false,
             assigned: BTreeSet::new(),
             sessions: BTreeMap::new(),
-            in_flight: JoinSet::new(),
+            in_flight_fetches: JoinSet::new(),
             ready: Vec::new(),
         }
     }
@@ -198,7 +198,7 @@ impl ShareConsumer {
             let next_retry_at = self.sessions.values().filter_map(|session| session.retry_at).min();
             let wake = self.next_heartbeat_at.min(next_retry_at.unwrap_or(self.next_heartbeat_at));
             tokio::select! {
-                Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => {
+                Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => {
                     self.handle_response(flatten_join_result(fetched)?)?;
                 }
                 () = tokio::time::sleep_until(wake) => {}
@@ -236,7 +236,7 @@ impl ShareConsumer {
                 continue;
             };
             let (epoch, acks) = (session.epoch, std::mem::take(&mut session.pending_acks));
-            session.epoch = next(epoch);
+            session.epoch = next_session_epoch(epoch);
             self.send_acks(node, epoch, acks).await?;
         }
         Ok(())
@@ -264,7 +264,7 @@ impl ShareConsumer {
 
     /// Waits for in-flight fetches, since a session allows only one request at a time.
     async fn wait_for_fetches(&mut self) -> Result<(), Error> {
-        while let Some(fetched) = self.in_flight.join_next().await {
+        while let Some(fetched) = self.in_flight_fetches.join_next().await {
             self.handle_response(flatten_join_result(fetched)?)?;
         }
         Ok(())
@@ -310,9 +310,9 @@ impl ShareConsumer {
         let channel = self.client.channel(*self.pool, node).await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*context, response.error_code, response.error_message.as_deref())?;
+        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            Error::check(&*context, partition.error_code, partition.error_message.as_deref())?;
+            Error::check_error_code(&*context, partition.error_code, partition.error_message.as_deref())?;
         }
         Ok(())
     }
@@ -329,12 +329,12 @@ impl ShareConsumer {
     }
 
     async fn send_heartbeat(&mut self, request: &ShareGroupHeartbeatRequest<'static>) -> Result<(), Error> {
-        let node = self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?;
+        let node = self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?;
         let channel = self.client.channel(PoolId::SHARED, node).await?;
         self.last_heartbeat_ok = false;
         let frame = self.client.send(&channel, request).await?;
         let response = frame.decode()?;
-        Error::check(self.error_context("join"), response.error_code, response.error_message.as_deref())?;
+        Error::check_error_code(self.error_context("join"), response.error_code, response.error_message.as_deref())?;
         (self.epoch, self.last_heartbeat_ok) = (response.member_epoch, true);
         let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
         self.next_heartbeat_at = Instant::now() + interval.max(INITIAL_BACKOFF);
@@ -398,7 +398,7 @@ impl ShareConsumer {
             let session = self.sessions.entry(node).or_default();
             let is_backing_off = session.retry_at.is_some_and(|at| at > now);
             let is_over = partitions.is_empty() && session.partitions.is_empty() && session.pending_acks.is_empty();
-            if !session.has_in_flight && !session.is_idle && !is_backing_off && !is_over {
+            if !session.has_in_flight_request && !session.is_idle && !is_backing_off && !is_over {
                 self.start_fetch(node, partitions);
             }
         }
@@ -451,20 +451,20 @@ impl ShareConsumer {
             forgotten_topics_data: forgotten,
             ..ShareFetchRequest::default()
         };
-        (session.has_in_flight, session.retry_at, session.partitions) = (true, None, partitions.clone());
-        session.epoch = next(session.epoch);
+        (session.has_in_flight_request, session.retry_at, session.partitions) = (true, None, partitions.clone());
+        session.epoch = next_session_epoch(session.epoch);
         let (client, pool, wait) = (self.client.clone(), *self.pool, self.options.max_wait);
-        self.in_flight.spawn(async move {
-            let response = fetch(&client, pool, node, request, wait).await;
-            Fetched { node, partitions, response }
+        self.in_flight_fetches.spawn(async move {
+            let response = send_share_fetch(&client, pool, node, request, wait).await;
+            CompletedShareFetch { node, partitions, response }
         });
     }
 
     /// Processes a ShareFetch response.
-    fn handle_response(&mut self, fetched: Fetched) -> Result<(), Error> {
+    fn handle_response(&mut self, fetched: CompletedShareFetch) -> Result<(), Error> {
         let context = self.error_context("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
-        session.has_in_flight = false;
+        session.has_in_flight_request = false;
         let reset_session = |session: &mut Session, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
             // Reset the share session and retry after a backoff. The broker will redeliver any records that were not
@@ -480,7 +480,7 @@ impl ShareConsumer {
             Err(error) => return Err(error),
         };
         let response = frame.decode()?;
-        if let Err(error) = Error::check(&*context, response.error_code, response.error_message.as_deref()) {
+        if let Err(error) = Error::check_error_code(&*context, response.error_code, response.error_message.as_deref()) {
             let is_lost = matches!(
                 error.code(),
                 Some(
@@ -503,10 +503,10 @@ impl ShareConsumer {
                 let tp = (topic.topic_id, data.partition_index);
                 let label = format!("{name}-{}", data.partition_index);
                 let acknowledged = data.acknowledge_error_message.as_deref();
-                if let Err(error) = Error::check(&*context, data.acknowledge_error_code, acknowledged) {
+                if let Err(error) = Error::check_error_code(&*context, data.acknowledge_error_code, acknowledged) {
                     tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
                 }
-                if let Err(error) = Error::check(format!("{context}, {label}"), data.error_code, None) {
+                if let Err(error) = Error::check_error_code(format!("{context}, {label}"), data.error_code, None) {
                     let is_moving =
                         matches!(error.code(), Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition));
                     if !is_moving && !error.is_retriable() {
@@ -528,15 +528,17 @@ impl ShareConsumer {
     }
 }
 
-fn next(epoch: i32) -> i32 {
+fn next_session_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn flatten_join_result(fetched: Result<Fetched, tokio::task::JoinError>) -> Result<Fetched, Error> {
+fn flatten_join_result(
+    fetched: Result<CompletedShareFetch, tokio::task::JoinError>,
+) -> Result<CompletedShareFetch, Error> {
     fetched.map_err(|error| Error::Invalid(format!("a fetch task failed: {error}")))
 }
 
-async fn fetch(
+async fn send_share_fetch(
     client: &Client,
     pool: PoolId,
     node: i32,
@@ -544,7 +546,7 @@ async fn fetch(
     wait: Duration,
 ) -> Result<ResponseFrame<ShareFetchRequest<'static>>, Error> {
     let channel = client.channel(pool, node).await?;
-    let version = channel.negotiate::<ShareFetchRequest<'_>>(1..=i16::MAX)?;
+    let version = channel.negotiate_version::<ShareFetchRequest<'_>>(1..=i16::MAX)?;
     if version >= RECORD_LIMIT_MIN_VERSION {
         request.share_acquire_mode = RECORD_LIMIT;
     }

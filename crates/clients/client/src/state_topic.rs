@@ -24,7 +24,7 @@ const FALLBACK_REPLICATION_FACTOR: usize = 3;
 /// Backoff after an error.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The ListOffsets timestamp for the end of a partition.
-const LATEST: i64 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
 /// How many offsets of recently applied records are remembered. A writer that lost a response uses them to check
 /// whether its record was committed.
 const MAX_RECENT_OFFSETS: usize = 4096;
@@ -86,7 +86,7 @@ impl StateTopic {
     ///
     /// Fails if the leader does not return it.
     pub async fn end(&self) -> Result<i64, Error> {
-        Ok(self.client.list_offset(self.name, 0, LATEST, Isolation::ReadCommitted).await?.0)
+        Ok(self.client.list_offset(self.name, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?.0)
     }
 
     /// Waits until all records before `end` are applied. With an `end` of 0, waits until the topic has been read to the
@@ -100,7 +100,7 @@ impl StateTopic {
     pub async fn replay_forever(&self, state: &impl ReplayState) {
         let mut logged = String::new();
         loop {
-            let Err(error) = self.read(state).await;
+            let Err(error) = self.replay_until_error(state).await;
             if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                 tracing::warn!("{} does not go on where it ended: it is read again from its beginning", self.name);
                 state.reset();
@@ -113,7 +113,7 @@ impl StateTopic {
         }
     }
 
-    async fn read(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
+    async fn replay_until_error(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
         self.create_if_missing().await?;
         let (isolation, offset_reset) = (Isolation::ReadCommitted, OffsetResetPolicy::Fail);
         let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
@@ -211,7 +211,7 @@ pub async fn read_to_end(
 ) -> Result<(), Error> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
     let mut position = consumer.assign(topic, partition, Start::Earliest).await?;
-    let end = client.list_offset(topic, partition, LATEST, isolation).await?.0;
+    let end = client.list_offset(topic, partition, LATEST_TIMESTAMP, isolation).await?.0;
     while position < end {
         for records in consumer.poll().await? {
             take(&records)?;

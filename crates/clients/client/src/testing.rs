@@ -59,7 +59,7 @@ pub(crate) struct Partition {
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct MockBrokerState {
     pub(crate) partitions: Vec<Partition>,
     /// Faults for the next Produce requests, in order. Later requests succeed.
     pub(crate) faults: VecDeque<ProduceFault>,
@@ -82,14 +82,14 @@ pub(crate) struct State {
     epoch: i16,
 }
 
-pub(crate) struct Broker {
-    pub(crate) state: RefCell<State>,
+pub(crate) struct MockBroker {
+    pub(crate) state: RefCell<MockBrokerState>,
     address: RefCell<Option<SocketAddr>>,
 }
 
 pub(crate) const TOPIC: &str = "t";
 
-impl Broker {
+impl MockBroker {
     fn metadata(&self) -> MetadataResponse<'static> {
         let state = self.state.borrow();
         let address =
@@ -121,7 +121,7 @@ impl Broker {
         }
     }
 
-    fn versions(&self) -> ApiVersionsResponse<'static> {
+    fn api_versions_response(&self) -> ApiVersionsResponse<'static> {
         let state = self.state.borrow();
         let keys = ApiKey::ALL.iter().filter(|key| !state.unsupported_apis.contains(key));
         let ranges = keys.filter_map(|key| {
@@ -157,7 +157,7 @@ impl Broker {
     }
 
     /// Returns the producers of the first partition, each with its latest epoch.
-    fn producers(&self) -> DescribeProducersResponse<'static> {
+    fn describe_producers_response(&self) -> DescribeProducersResponse<'static> {
         let state = self.state.borrow();
         let sequences = state.partitions[0].next_sequence.iter();
         let newest: BTreeMap<_, _> = sequences.map(|((id, epoch), next)| (*id, (*epoch, *next))).collect();
@@ -186,7 +186,7 @@ impl Broker {
                 let Records::Bytes(bytes) = &data.records else { continue };
                 let result = match fault {
                     ProduceFault::Code(code) => Err(code),
-                    _ => Broker::append(&mut state.partitions[data.index as usize], bytes),
+                    _ => MockBroker::append(&mut state.partitions[data.index as usize], bytes),
                 };
                 results.push(PartitionProduceResponse {
                     index: data.index,
@@ -300,7 +300,7 @@ impl Partition {
 }
 
 /// The broker as a network service. A newtype is needed because `Rc` is a foreign type.
-struct BrokerService(Rc<Broker>);
+struct BrokerService(Rc<MockBroker>);
 
 impl Service for BrokerService {
     type Session = ();
@@ -319,24 +319,29 @@ impl Service for BrokerService {
         if key == ApiKey::ApiVersions
             && self.0.state.borrow().max_versions.get(&18).is_some_and(|newest| version > *newest)
         {
-            let failed = ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..self.0.versions() };
-            return Reply::Ready(encode(key, 0, id, &failed));
+            let failed = ApiVersionsResponse {
+                error_code: ErrorCode::UnsupportedVersion.code(),
+                ..self.0.api_versions_response()
+            };
+            return Reply::Ready(encode_response(key, 0, id, &failed));
         }
         match key {
-            ApiKey::ApiVersions => Reply::Ready(encode(key, version, id, &self.0.versions())),
-            ApiKey::Metadata => Reply::Ready(encode(key, version, id, &self.0.metadata())),
+            ApiKey::ApiVersions => Reply::Ready(encode_response(key, version, id, &self.0.api_versions_response())),
+            ApiKey::Metadata => Reply::Ready(encode_response(key, version, id, &self.0.metadata())),
             ApiKey::ListOffsets => {
                 let request = ListOffsetsRequest::decode(&mut reader, version).expect("the request should decode");
-                Reply::Ready(encode(key, version, id, &self.0.list_offsets(&request)))
+                Reply::Ready(encode_response(key, version, id, &self.0.list_offsets(&request)))
             }
-            ApiKey::DescribeProducers => Reply::Ready(encode(key, version, id, &self.0.producers())),
+            ApiKey::DescribeProducers => {
+                Reply::Ready(encode_response(key, version, id, &self.0.describe_producers_response()))
+            }
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut reader, version).expect("the request should decode");
                 let no_response = self.0.state.borrow().faults.front() == Some(&ProduceFault::NoResponse);
                 match self.0.produce(&request) {
                     Ok(_) if no_response => Reply::Deferred(Box::pin(std::future::pending())),
                     Ok(_) if request.acks == 0 => Reply::NoResponse,
-                    Ok(response) => Reply::Ready(encode(key, version, id, &response)),
+                    Ok(response) => Reply::Ready(encode_response(key, version, id, &response)),
                     Err(reason) => Reply::Close(reason.to_owned()),
                 }
             }
@@ -360,19 +365,19 @@ impl Service for BrokerService {
     }
 }
 
-fn respond_to_fetch(broker: &Rc<Broker>, request: FetchRequest<'static>, version: i16, id: i32) -> Reply {
+fn respond_to_fetch(broker: &Rc<MockBroker>, request: FetchRequest<'static>, version: i16, id: i32) -> Reply {
     let (response, something) = broker.fetch(&request);
     if something {
-        return Reply::Ready(encode(ApiKey::Fetch, version, id, &response));
+        return Reply::Ready(encode_response(ApiKey::Fetch, version, id, &response));
     }
     let broker = Rc::clone(broker);
     Reply::Deferred(Box::pin(async move {
         tokio::time::sleep(tokio::time::Duration::from_millis(request.max_wait_ms as u64)).await;
-        Some(encode(ApiKey::Fetch, version, id, &broker.fetch(&request).0))
+        Some(encode_response(ApiKey::Fetch, version, id, &broker.fetch(&request).0))
     }))
 }
 
-fn encode(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> OutgoingResponse {
+fn encode_response(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> OutgoingResponse {
     let mut writer = Writer::default();
     frame::encode_response(id, key, version, response, &mut writer).expect("encodes");
     OutgoingResponse::from_bytes(writer.buf)
@@ -381,15 +386,15 @@ fn encode(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> Outgoin
 /// Runs `test` with a broker that has `partitions` partitions and a client connected to it.
 pub(crate) async fn with_broker(
     partitions: usize,
-    prepare: impl FnOnce(&mut State),
-    test: impl AsyncFnOnce(Client, Rc<Broker>),
+    prepare: impl FnOnce(&mut MockBrokerState),
+    test: impl AsyncFnOnce(Client, Rc<MockBroker>),
 ) {
     let local = tokio::task::LocalSet::new();
-    let mut state = State::default();
+    let mut state = MockBrokerState::default();
     state.partitions.resize_with(partitions, Partition::default);
     // The mock broker does not assign topic IDs, so its responses identify topics by name.
     prepare(&mut state);
-    let broker = Rc::new(Broker { state: RefCell::new(state), address: RefCell::new(None) });
+    let broker = Rc::new(MockBroker { state: RefCell::new(state), address: RefCell::new(None) });
     let run = async {
         let options = ListenerOptions::new("TEST", ConnectionQuotas::new(QuotaLimits::default()));
         let listener =

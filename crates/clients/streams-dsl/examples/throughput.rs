@@ -11,7 +11,7 @@ use thalweg_streams_dsl::{
 };
 use types::{Offset, PartitionId, Timestamp};
 
-const KEYS: u64 = 100_000;
+const DISTINCT_KEY_COUNT: u64 = 100_000;
 
 fn build_topology(builder: &StreamsBuilder, operation: &str) {
     let events = builder.stream::<String, Vec<u8>>("events");
@@ -44,7 +44,7 @@ fn main() {
     let mut written = 0;
     let mut feed = |topic: usize, number: u64| {
         // Multiplying by a number that is coprime to the key count visits every key, in a scrambled order.
-        let key = format!("key-{:06}", number * 77_773 % KEYS);
+        let key = format!("key-{:06}", number * 77_773 % DISTINCT_KEY_COUNT);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in an i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(&value[..]), Headers::NONE);
         let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };
@@ -57,7 +57,7 @@ fn main() {
         }
     };
     if let Some(table) = topic("table") {
-        (0..KEYS).for_each(|number| feed(table, number));
+        (0..DISTINCT_KEY_COUNT).for_each(|number| feed(table, number));
     }
     let events = topic("events").expect("the topology should read the topic");
     (0..records).for_each(|number| feed(events, number));

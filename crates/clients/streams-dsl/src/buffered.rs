@@ -21,10 +21,10 @@ pub(crate) struct BufferedChange {
 }
 
 /// The length that encodes null.
-const NULL: i32 = -1;
+const NULL_LENGTH: i32 = -1;
 /// A special length value which means that this field equals the previously encoded value, so its bytes are not
 /// repeated.
-const SAME_AS_PRIOR: i32 = -2;
+const SAME_AS_PRIOR_LENGTH: i32 = -2;
 
 impl BufferedChange {
     /// Encodes the changelog value. It ends with `order`, the timestamp by which the buffer is sorted.
@@ -41,7 +41,9 @@ impl BufferedChange {
         }
         write_nullable_bytes(&mut bytes, self.prior_value.as_deref());
         match &self.old_value {
-            Some(_) if self.old_value == self.prior_value => bytes.extend_from_slice(&SAME_AS_PRIOR.to_be_bytes()),
+            Some(_) if self.old_value == self.prior_value => {
+                bytes.extend_from_slice(&SAME_AS_PRIOR_LENGTH.to_be_bytes())
+            }
             old => write_nullable_bytes(&mut bytes, old.as_deref()),
         }
         write_nullable_bytes(&mut bytes, self.new.as_deref());
@@ -51,17 +53,25 @@ impl BufferedChange {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<BufferedChange, DeserializationError> {
         let mut reader = Reader(bytes);
-        let timestamp = Timestamp(i64::from_be_bytes(reader.array()?));
-        let offset = Offset(i64::from_be_bytes(reader.array()?));
+        let timestamp = Timestamp(i64::from_be_bytes(reader.read_array()?));
+        let offset = Offset(i64::from_be_bytes(reader.read_array()?));
         let topic = reader.read_string()?;
-        let _partition: [u8; 4] = reader.array()?;
+        let _partition: [u8; 4] = reader.read_array()?;
         let mut headers = Headers::default();
-        for _ in 0..i32::from_be_bytes(reader.array()?) {
-            headers.0.push((reader.read_string()?, reader.value(None)?));
+        for _ in 0..i32::from_be_bytes(reader.read_array()?) {
+            headers.0.push((reader.read_string()?, reader.read_nullable_bytes(None)?));
         }
-        let prior_value = reader.value(None)?;
-        let old_value = reader.value(prior_value.as_ref())?;
-        Ok(BufferedChange { timestamp, topic, offset, headers, prior_value, old_value, new: reader.value(None)? })
+        let prior_value = reader.read_nullable_bytes(None)?;
+        let old_value = reader.read_nullable_bytes(prior_value.as_ref())?;
+        Ok(BufferedChange {
+            timestamp,
+            topic,
+            offset,
+            headers,
+            prior_value,
+            old_value,
+            new: reader.read_nullable_bytes(None)?,
+        })
     }
 }
 
@@ -79,28 +89,28 @@ fn write_nullable_bytes(bytes: &mut Vec<u8>, value: Option<&[u8]>) {
             bytes.extend_from_slice(&encode_length(value.len()));
             bytes.extend_from_slice(value);
         }
-        None => bytes.extend_from_slice(&NULL.to_be_bytes()),
+        None => bytes.extend_from_slice(&NULL_LENGTH.to_be_bytes()),
     }
 }
 
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DeserializationError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], DeserializationError> {
         let (array, rest) = self.0.split_first_chunk().ok_or_else(truncated_error)?;
         self.0 = rest;
         Ok(*array)
     }
 
     fn read_string(&mut self) -> Result<String, DeserializationError> {
-        String::from_utf8(self.value(None)?.ok_or_else(truncated_error)?).map_err(|_| truncated_error())
+        String::from_utf8(self.read_nullable_bytes(None)?.ok_or_else(truncated_error)?).map_err(|_| truncated_error())
     }
 
-    /// Reads a length-prefixed value. `before` is the value that [`SAME_AS_PRIOR`] refers to.
-    fn value(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, DeserializationError> {
-        match i32::from_be_bytes(self.array()?) {
-            NULL => Ok(None),
-            SAME_AS_PRIOR => Ok(before.cloned()),
+    /// Reads a length-prefixed value. `before` is the value that [`SAME_AS_PRIOR_LENGTH`] refers to.
+    fn read_nullable_bytes(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, DeserializationError> {
+        match i32::from_be_bytes(self.read_array()?) {
+            NULL_LENGTH => Ok(None),
+            SAME_AS_PRIOR_LENGTH => Ok(before.cloned()),
             length => {
                 let length = usize::try_from(length).map_err(|_| truncated_error())?;
                 let (value, rest) = self.0.split_at_checked(length).ok_or_else(truncated_error)?;

@@ -32,7 +32,7 @@ pub struct TestRecord {
 }
 
 /// A topic index and a partition.
-type Partition = (usize, PartitionId);
+type TopicIndexAndPartition = (usize, PartitionId);
 
 /// Runs a topology on records supplied by a test.
 ///
@@ -60,14 +60,14 @@ pub struct TestDriver {
     /// The subtopology that reads each topic.
     subtopology_by_topic: BTreeMap<usize, usize>,
     global_stores: GlobalStores,
-    pending_records: PartitionGroup<Partition, (Offset, TestRecord)>,
-    end_offsets: BTreeMap<Partition, Offset>,
+    pending_records: PartitionGroup<TopicIndexAndPartition, (Offset, TestRecord)>,
+    end_offsets: BTreeMap<TopicIndexAndPartition, Offset>,
     /// Output records not yet read by the test, in order.
     unread_output: BTreeMap<usize, Vec<TestRecord>>,
     /// All records written to the changelogs.
-    changelogs: BTreeMap<Partition, Vec<TestRecord>>,
+    changelogs: BTreeMap<TopicIndexAndPartition, Vec<TestRecord>>,
     now: Timestamp,
-    abort_first_attempt: bool,
+    should_abort_first_attempt: bool,
     cache_enabled: bool,
 }
 
@@ -106,7 +106,7 @@ impl TestDriver {
             unread_output: BTreeMap::new(),
             changelogs: BTreeMap::new(),
             now: Timestamp(0),
-            abort_first_attempt: false,
+            should_abort_first_attempt: false,
             cache_enabled: false,
         };
         driver.advance_wall_clock(Duration::ZERO).expect("no punctuation should be due before the clock advances");
@@ -123,7 +123,7 @@ impl TestDriver {
     /// Makes the driver process each record twice and abort the first attempt, which simulates a failed transaction.
     /// Use it to detect processors that keep state outside their stores, because only then do the results change.
     pub fn abort_first_attempts(&mut self) {
-        self.abort_first_attempt = true;
+        self.should_abort_first_attempt = true;
     }
 
     /// Re-creates all tasks with empty stores and restores them from their changelogs, as after a move to another
@@ -159,7 +159,7 @@ impl TestDriver {
     ///
     /// Panics if the topology does not read the topic or cannot decode the record.
     pub fn pipe_input<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
-        let (key, value) = (encode(&key.into()), encode(&value.into()));
+        let (key, value) = (encode_nullable(&key.into()), encode_nullable(&value.into()));
         let record = TestRecord { key, value, timestamp: Timestamp(millis), headers: Headers::default() };
         if let Err(error) = self.pipe_record(topic, record) {
             panic!("{topic}: {error}");
@@ -178,7 +178,11 @@ impl TestDriver {
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
         let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
-        self.append(id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")), None, record)?;
+        self.append_to_topic(
+            id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")),
+            None,
+            record,
+        )?;
         self.process_pending()
     }
 
@@ -188,7 +192,7 @@ impl TestDriver {
     ///
     /// Fails if a processor fails.
     pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), TaskError> {
-        self.now = self.now.plus_millis(crate::window::millis(by));
+        self.now = self.now.plus_millis(crate::window::to_clamped_millis(by));
         for task in self.tasks.keys().copied().collect::<Vec<_>>() {
             let running = self.tasks.get_mut(&task).expect("tasks are never removed");
             running.advance_wall_clock(&self.global_stores, self.now)?;
@@ -204,7 +208,11 @@ impl TestDriver {
     /// Panics if they cannot be decoded as `K` and `V`.
     pub fn read<K: Value, V: Value>(&mut self, topic: &str) -> Vec<(K, V)> {
         let records = self.read_records(topic).into_iter();
-        records.map(|record| (decode(topic, record.key.as_deref()), decode(topic, record.value.as_deref()))).collect()
+        records
+            .map(|record| {
+                (decode_or_panic(topic, record.key.as_deref()), decode_or_panic(topic, record.value.as_deref()))
+            })
+            .collect()
     }
 
     /// Returns the unread keys and values of a topic whose keys have tumbling, hopping or sliding windows of the given
@@ -217,9 +225,9 @@ impl TestDriver {
         let windowed = |record: TestRecord| {
             let (key, [start]) = split_windowed_key(record.key.as_deref().unwrap_or_default())
                 .unwrap_or_else(|reason| panic!("{topic}: {reason}"));
-            let (key, start) = (decode(topic, Some(key)), Timestamp(start));
-            let end = start.plus_millis(crate::window::millis(size));
-            (Windowed { key, start, end }, decode(topic, record.value.as_deref()))
+            let (key, start) = (decode_or_panic(topic, Some(key)), Timestamp(start));
+            let end = start.plus_millis(crate::window::to_clamped_millis(size));
+            (Windowed { key, start, end }, decode_or_panic(topic, record.value.as_deref()))
         };
         self.read_records(topic).into_iter().map(windowed).collect()
     }
@@ -246,7 +254,12 @@ impl TestDriver {
         self.tasks.values().map(Task::dropped_records).sum::<u64>() + self.global_stores.dropped_records()
     }
 
-    fn append(&mut self, topic: usize, partition: Option<PartitionId>, record: TestRecord) -> Result<(), TaskError> {
+    fn append_to_topic(
+        &mut self,
+        topic: usize,
+        partition: Option<PartitionId>,
+        record: TestRecord,
+    ) -> Result<(), TaskError> {
         let partition = partition.unwrap_or_else(|| self.partition_for_key(record.key.as_deref()));
         let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
@@ -277,7 +290,7 @@ impl TestDriver {
             let task = self.tasks.get_mut(&id).expect("each partition should have a task");
             let (key, value, headers) = (record.key.as_deref(), record.value.as_deref(), &record.headers);
             let incoming = InputRecord { offset, timestamp, key, value, headers };
-            if self.abort_first_attempt {
+            if self.should_abort_first_attempt {
                 task.process(&self.global_stores, topic, incoming, self.now)?;
                 task.abort();
             }
@@ -300,7 +313,7 @@ impl TestDriver {
         task.output().clear();
         for (topic, partition, record) in produced {
             self.unread_output.entry(topic).or_default().push(record.clone());
-            self.append(topic, partition, record)?;
+            self.append_to_topic(topic, partition, record)?;
         }
         self.commit_task(id);
         Ok(())
@@ -313,7 +326,7 @@ impl TestDriver {
     }
 }
 
-fn encode(value: &impl Value) -> Option<Vec<u8>> {
+fn encode_nullable(value: &impl Value) -> Option<Vec<u8>> {
     value.as_non_null().map(|value| {
         let mut bytes = Vec::new();
         value.encode(&mut bytes);
@@ -321,7 +334,7 @@ fn encode(value: &impl Value) -> Option<Vec<u8>> {
     })
 }
 
-fn decode<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
+fn decode_or_panic<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
     let value = bytes.map(V::NonNull::decode).transpose();
     let value = value
         .and_then(|value| V::from_nullable(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));

@@ -12,11 +12,11 @@ use types::{PartitionId, Timestamp};
 #[derive(Debug, Default)]
 pub struct Output {
     bytes: Vec<u8>,
-    entries: Vec<Entry>,
+    entries: Vec<OutputEntry>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct OutputEntry {
     topic: usize,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
@@ -44,7 +44,7 @@ pub struct OutputRecord<'a> {
 
 /// A record's destination, timestamp and headers.
 #[derive(Clone, Copy)]
-pub(crate) struct Envelope<'a> {
+pub(crate) struct RecordEnvelope<'a> {
     pub(crate) topic: usize,
     pub(crate) partition: Option<PartitionId>,
     pub(crate) timestamp: Timestamp,
@@ -73,19 +73,19 @@ impl Output {
     /// Appends a record whose key and value are written by the closures. Returns the value's bytes.
     pub(crate) fn push(
         &mut self,
-        envelope: Envelope<'_>,
+        envelope: RecordEnvelope<'_>,
         key: Option<impl FnOnce(&mut Vec<u8>)>,
         value: Option<impl FnOnce(&mut Vec<u8>)>,
     ) -> Option<&[u8]> {
-        let key = key.map(|write| self.append(write));
-        let value = value.map(|write| self.append(write));
+        let key = key.map(|write| self.append_bytes(write));
+        let value = value.map(|write| self.append_bytes(write));
         let headers = (!envelope.headers.0.is_empty()).then(|| Arc::new(envelope.headers.clone()));
-        let Envelope { topic, partition, timestamp, .. } = envelope;
-        self.entries.push(Entry { topic, key, value: value.clone(), timestamp, headers, partition });
+        let RecordEnvelope { topic, partition, timestamp, .. } = envelope;
+        self.entries.push(OutputEntry { topic, key, value: value.clone(), timestamp, headers, partition });
         value.map(|range| &self.bytes[range])
     }
 
-    fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
+    fn append_bytes(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
         let start = self.bytes.len();
         write(&mut self.bytes);
         start..self.bytes.len()

@@ -33,7 +33,7 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
 
     /// Removes and returns the next record to process.
     pub fn take_next(&mut self) -> Option<(P, Timestamp, R)> {
-        let (_, partition) = self.poll()?;
+        let (_, partition) = self.heap_pop()?;
         let queue = self.queues.get_mut(&partition)?;
         let (timestamp, record) = queue.pop_front()?;
         if let Some((head, _)) = queue.front() {
@@ -52,7 +52,7 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         }
     }
 
-    fn poll(&mut self) -> Option<(Timestamp, P)> {
+    fn heap_pop(&mut self) -> Option<(Timestamp, P)> {
         let last = self.heap.pop()?;
         let Some(first) = self.heap.first().copied() else { return Some(last) };
         self.heap[0] = last;

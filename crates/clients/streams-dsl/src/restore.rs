@@ -7,15 +7,15 @@ use crate::datum::DeserializationError;
 use crate::operators::suppress;
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{encode_version, version};
-use crate::store::Rows;
+use crate::runtime::state::{encode_version, version_row_key};
+use crate::store::TransactionalStore;
 use crate::window::split_windowed_key;
 use types::Timestamp;
 
 /// Applies a changelog record.
-pub(crate) fn restore(
+pub(crate) fn restore_changelog_record(
     spec: &StoreSpec,
-    rows: &mut Rows,
+    rows: &mut TransactionalStore,
     clocks: &mut [i64],
     key: &[u8],
     value: Option<&[u8]>,
@@ -23,11 +23,11 @@ pub(crate) fn restore(
 ) -> Result<(), DeserializationError> {
     let time = at.0.to_be_bytes();
     match spec.changelog_format {
-        ChangelogFormat::Timestamped => put_with_prefix(rows, key, value, &time),
-        ChangelogFormat::Plain => put_with_prefix(rows, key, value, &[]),
+        ChangelogFormat::Timestamped => put_with_value_prefix(rows, key, value, &time),
+        ChangelogFormat::Plain => put_with_value_prefix(rows, key, value, &[]),
         ChangelogFormat::Versions { observed_time_clock } => {
             clocks[observed_time_clock] = clocks[observed_time_clock].max(at.0);
-            put_with_prefix(rows, &version(key, at), Some(&encode_version(value)), &[]);
+            put_with_value_prefix(rows, &version_row_key(key, at), Some(&encode_version(value)), &[]);
         }
         ChangelogFormat::Segments(segments, form) => {
             let (key, time_of_row, rest) = match form {
@@ -50,14 +50,14 @@ pub(crate) fn restore(
                 segments.observe_timestamp(clocks, time_of_row);
             }
             let before = if matches!(form, WindowChangelogFormat::Windows) { &time[..] } else { &[] };
-            put_with_prefix(rows, &segments.row(key, time_of_row, &rest), value, before);
+            put_with_value_prefix(rows, &segments.row_key(key, time_of_row, &rest), value, before);
         }
-        ChangelogFormat::SuppressionBuffer => suppress::restore(rows, key, value)?,
+        ChangelogFormat::SuppressionBuffer => suppress::restore_buffered_change(rows, key, value)?,
     }
     Ok(())
 }
 
-fn put_with_prefix(rows: &mut Rows, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
+fn put_with_value_prefix(rows: &mut TransactionalStore, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
     match value {
         Some(value) => rows.put(key, Some(&[before, value])),
         None => rows.put(key, None),

@@ -14,10 +14,10 @@ use std::sync::OnceLock;
 /// Size of a row's header, which holds the key length, value capacity and value length.
 const HEADER_BYTES: usize = 12;
 /// The value length that marks a deleted row.
-const DELETED: u32 = u32::MAX;
+const DELETED_LENGTH_MARKER: u32 = u32::MAX;
 /// A special value length that marks a stale copy of a row. The row outgrew its reserved space and was moved to a later
 /// position in the buffer.
-const MOVED_MARKER: u32 = u32::MAX - 1;
+const MOVED_LENGTH_MARKER: u32 = u32::MAX - 1;
 /// Approximate memory use of one key in the sorted index.
 const SORTED_KEY_BYTES: usize = 96;
 
@@ -73,19 +73,19 @@ impl RowMap {
         let RowMap { buffer, row_offsets, unused_bytes, sorted_keys, hasher } = self;
         let hash = hasher.hash_one(key);
         let Some(start) = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key) else {
-            let start = append(buffer, key, parts);
+            let start = append_row(buffer, key, parts);
             row_offsets.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
             if let Some(sorted_keys) = sorted_keys.get_mut() {
                 sorted_keys.insert(Bytes::from_slice(key));
             }
             return;
         };
-        if overwrite(buffer, *start, parts) {
+        if try_overwrite_value(buffer, *start, parts) {
             return;
         }
-        set_value_length(buffer, *start, MOVED_MARKER);
+        set_value_length(buffer, *start, MOVED_LENGTH_MARKER);
         *unused_bytes += row_end(buffer, *start) - *start;
-        *start = append(buffer, key, parts);
+        *start = append_row(buffer, key, parts);
         if *unused_bytes > buffer.len() / 2 {
             self.compact();
         }
@@ -102,7 +102,7 @@ impl RowMap {
             })
         });
         starts
-            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_MARKER)
+            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_LENGTH_MARKER)
             .map(|start| row_at(&self.buffer, start))
     }
 
@@ -132,7 +132,7 @@ fn key_at(buffer: &[u8], start: usize) -> &[u8] {
 fn row_at(buffer: &[u8], start: usize) -> (&[u8], Option<&[u8]>) {
     let [key, _, value] = read_header(buffer, start);
     let (key, rest) = buffer[start + HEADER_BYTES..].split_at(key as usize);
-    (key, (value != DELETED).then(|| &rest[..value as usize]))
+    (key, (value != DELETED_LENGTH_MARKER).then(|| &rest[..value as usize]))
 }
 
 fn row_end(buffer: &[u8], start: usize) -> usize {
@@ -146,13 +146,13 @@ fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
 
 fn total_length(parts: &[&[u8]]) -> u32 {
     let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    length.ok().filter(|length| *length < MOVED_MARKER).expect("a key or value is smaller than 4 GiB")
+    length.ok().filter(|length| *length < MOVED_LENGTH_MARKER).expect("a key or value is smaller than 4 GiB")
 }
 
 /// Appends a row to the buffer and returns its offset.
-fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
+fn append_row(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
     let (start, length) = (buffer.len(), parts.map(total_length));
-    let head = [total_length(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED)];
+    let head = [total_length(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED_LENGTH_MARKER)];
     buffer.extend_from_slice(head.map(u32::to_ne_bytes).as_flattened());
     buffer.extend_from_slice(key);
     parts.unwrap_or_default().iter().for_each(|part| buffer.extend_from_slice(part));
@@ -160,12 +160,12 @@ fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
 }
 
 /// Overwrites a row's value in place. Returns `false` if the new value does not fit.
-fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
+fn try_overwrite_value(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     let ([key, capacity, _], length) = (read_header(buffer, start), parts.map(total_length));
     if length.is_some_and(|length| length > capacity) {
         return false;
     }
-    set_value_length(buffer, start, length.unwrap_or(DELETED));
+    set_value_length(buffer, start, length.unwrap_or(DELETED_LENGTH_MARKER));
     let mut at = start + HEADER_BYTES + key as usize;
     for part in parts.unwrap_or_default() {
         buffer[at..at + part.len()].copy_from_slice(part);

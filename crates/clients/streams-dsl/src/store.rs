@@ -1,6 +1,6 @@
 //! A task's state stores: byte values by key, with uncommitted changes kept separate from committed state.
 //!
-//! Operators read through [`Rows`], which checks the uncommitted changes first. A commit applies the changes to the
+//! Operators read through [`TransactionalStore`], which checks the uncommitted changes first. A commit applies the changes to the
 //! [`StateStore`] atomically, together with the changelog offset; an abort discards them. A store therefore never
 //! contains uncommitted data, but may lag behind its changelog.
 
@@ -97,14 +97,14 @@ pub fn overlay<'a>(
 }
 
 /// A store as operators see it: committed rows plus uncommitted changes.
-pub(crate) struct Rows {
+pub(crate) struct TransactionalStore {
     committed: Box<dyn StateStore>,
     changes: StoreChanges,
 }
 
-impl Rows {
-    pub(crate) fn new(committed: Box<dyn StateStore>) -> Rows {
-        Rows { committed, changes: StoreChanges::default() }
+impl TransactionalStore {
+    pub(crate) fn new(committed: Box<dyn StateStore>) -> TransactionalStore {
+        TransactionalStore { committed, changes: StoreChanges::default() }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
@@ -182,14 +182,14 @@ impl Rows {
     }
 
     /// Returns the offset of the first changelog record not yet in the committed rows.
-    pub(crate) fn changelog(&self) -> Offset {
+    pub(crate) fn changelog_offset(&self) -> Offset {
         self.committed.changelog()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MemoryStore, Rows};
+    use super::{MemoryStore, TransactionalStore};
     use std::collections::BTreeMap;
     use std::ops::Bound;
     use types::Offset;
@@ -197,7 +197,7 @@ mod tests {
     /// Applies random changes, commits and aborts, and compares the result with a plain map.
     #[test]
     fn rows_match_map_across_commits_and_aborts() {
-        let mut rows = Rows::new(Box::new(MemoryStore::default()));
+        let mut rows = TransactionalStore::new(Box::new(MemoryStore::default()));
         let (mut map, mut committed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), BTreeMap::new());
         let mut seed = 1_u32;
         for step in 0..20_000_u32 {
@@ -206,7 +206,7 @@ mod tests {
             match choice {
                 0..=1 => {
                     rows.commit(Offset(i64::from(step)));
-                    assert_eq!(rows.changelog(), Offset(i64::from(step)));
+                    assert_eq!(rows.changelog_offset(), Offset(i64::from(step)));
                     committed = map.clone();
                 }
                 2 => {
@@ -234,14 +234,14 @@ mod tests {
 
     #[test]
     fn rows_removed_by_delete_below_stay_deleted_after_commit() {
-        let mut rows = Rows::new(Box::new(MemoryStore::default()));
+        let mut rows = TransactionalStore::new(Box::new(MemoryStore::default()));
         for key in 0..10 {
             rows.put(&[key], Some(&[&[key]]));
         }
         rows.commit(Offset(1));
         rows.delete_below(&[4]);
         rows.put(&[2], Some(&[b"late"]));
-        let keys = |rows: &Rows| rows.scan(Bound::Unbounded).map(|(key, _)| key[0]).collect::<Vec<_>>();
+        let keys = |rows: &TransactionalStore| rows.scan(Bound::Unbounded).map(|(key, _)| key[0]).collect::<Vec<_>>();
         assert_eq!(keys(&rows), [4, 5, 6, 7, 8, 9]);
         rows.commit(Offset(2));
         assert_eq!((keys(&rows), rows.get(&[2])), (vec![4, 5, 6, 7, 8, 9], None));

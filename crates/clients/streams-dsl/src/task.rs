@@ -9,12 +9,12 @@ use crate::datum::DeserializationError;
 use crate::error::TaskError;
 use crate::operators::suppress;
 use crate::output::Output;
-use crate::restore::restore;
-use crate::runtime::cache::{Cache, flush_all};
+use crate::restore::restore_changelog_record;
+use crate::runtime::cache::{RecordCache, flush_cached_changes};
 use crate::runtime::context::{AnyOperator, Context, Punctuation, PunctuationType, RecordOrigin, STREAM_TIME};
-use crate::runtime::graph::{Role, ScheduledNode};
+use crate::runtime::graph::{NodeRole, ScheduledNode};
 use crate::runtime::source::{InputRecord, Source};
-use crate::store::{Rows, StateStore};
+use crate::store::{StateStore, TransactionalStore};
 use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,19 +24,19 @@ use types::{Offset, PartitionId, Timestamp};
 pub struct GlobalStores {
     /// The store index for each topic.
     topics: BTreeMap<usize, usize>,
-    pub(crate) stores: Vec<Option<Rows>>,
+    pub(crate) stores: Vec<Option<TransactionalStore>>,
     dropped_records: u64,
 }
 
 impl GlobalStores {
     /// Opens the stores of the global tables. `open` opens a store by name.
     pub fn new(topology: &Topology, mut open: impl FnMut(&str) -> Box<dyn StateStore>) -> GlobalStores {
-        let mut stores: Vec<Option<Rows>> = topology.stores.iter().map(|_| None).collect();
+        let mut stores: Vec<Option<TransactionalStore>> = topology.stores.iter().map(|_| None).collect();
         let mut topics = BTreeMap::new();
         for source in topology.nodes.iter() {
-            let Role::GlobalSource { topic } = source.role else { continue };
+            let NodeRole::GlobalSource { topic } = source.role else { continue };
             for &store in source.children.iter().flat_map(|&table| &topology.nodes[table].stores) {
-                stores[store] = Some(Rows::new(open(&topology.stores[store].name)));
+                stores[store] = Some(TransactionalStore::new(open(&topology.stores[store].name)));
                 topics.insert(topic, store);
             }
         }
@@ -73,11 +73,11 @@ pub struct Task {
     operator_slots: Vec<Option<AnyOperator>>,
     /// Source operators by topic index.
     sources: Vec<Option<Box<dyn Source>>>,
-    stores: Vec<Option<Rows>>,
+    stores: Vec<Option<TransactionalStore>>,
     clocks: Vec<i64>,
     committed_clocks: Vec<i64>,
     output: Output,
-    cache: Option<Cache>,
+    cache: Option<RecordCache>,
     dropped_records: u64,
     committed_dropped_records: u64,
 }
@@ -114,7 +114,7 @@ impl Task {
         };
         for id in topology.nodes_of(subtopology) {
             for &store in &topology.nodes[id].stores {
-                task.stores[store].get_or_insert_with(|| Rows::new(open(&topology.stores[store].name)));
+                task.stores[store].get_or_insert_with(|| TransactionalStore::new(open(&topology.stores[store].name)));
             }
         }
         task.create_operators();
@@ -125,11 +125,11 @@ impl Task {
         for id in self.topology.nodes_of(self.subtopology) {
             let node = &self.topology.nodes[id];
             match &node.role {
-                Role::Source { topic, factory } => self.sources[*topic] = Some(factory(&node.children)),
-                Role::Processor(factory) | Role::Sink { factory, .. } => {
+                NodeRole::Source { topic, factory } => self.sources[*topic] = Some(factory(&node.children)),
+                NodeRole::Processor(factory) | NodeRole::Sink { factory, .. } => {
                     self.operator_slots[id] = Some(factory(&node.children))
                 }
-                Role::GlobalSource { .. } | Role::GlobalTable => {}
+                NodeRole::GlobalSource { .. } | NodeRole::GlobalTable => {}
             }
         }
     }
@@ -162,7 +162,7 @@ impl Task {
         let before = self.clocks[STREAM_TIME];
         self.clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
         let origin = RecordOrigin { topic: Some(topic), offset: incoming.offset };
-        let outcome = source.process(&mut self.context(globals, origin, now), incoming);
+        let outcome = source.process(&mut self.processing_context(globals, origin, now), incoming);
         self.sources[source_index] = Some(source);
         if let Err(TaskError::Record(_)) = outcome {
             self.clocks[STREAM_TIME] = before;
@@ -189,7 +189,7 @@ impl Task {
     ) -> Result<(), TaskError> {
         while let Some(slot) = self.take_due_punctuation(time_type, time) {
             let origin = RecordOrigin { topic: None, offset: Offset::NONE };
-            self.context(globals, origin, now).punctuate(slot, Punctuation { time_type, time })?;
+            self.processing_context(globals, origin, now).punctuate(slot, Punctuation { time_type, time })?;
         }
         Ok(())
     }
@@ -217,14 +217,14 @@ impl Task {
         Some(*node)
     }
 
-    fn context<'t>(
+    fn processing_context<'t>(
         &'t mut self,
         globals: &'t GlobalStores,
         origin: RecordOrigin,
         wall_clock: Timestamp,
     ) -> Context<'t> {
         Context {
-            slots: &mut self.operator_slots,
+            operator_slots: &mut self.operator_slots,
             stores: &mut self.stores,
             global_stores: &globals.stores,
             clocks: &mut self.clocks,
@@ -252,13 +252,13 @@ impl Task {
     /// Returns the number of changed rows waiting for [`Task::flush`]. The application must bound this number.
     #[must_use]
     pub fn cached_change_count(&self) -> usize {
-        self.cache.as_ref().map_or(0, Cache::len)
+        self.cache.as_ref().map_or(0, RecordCache::len)
     }
 
     /// Returns the memory used by uncommitted store changes, in bytes. The application bounds it by committing.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
-        self.stores.iter().flatten().map(Rows::uncommitted_bytes).sum()
+        self.stores.iter().flatten().map(TransactionalStore::uncommitted_bytes).sum()
     }
 
     /// Emits the cached changes and writes all deferred changelog records. Call this before ending the transaction, and
@@ -269,11 +269,11 @@ impl Task {
     /// Fails if a required row cannot be decoded.
     pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
         let origin = RecordOrigin { topic: None, offset: Offset::NONE };
-        flush_all(&mut self.context(globals, origin, now))?;
+        flush_cached_changes(&mut self.processing_context(globals, origin, now))?;
         let Task { topology, stores, output, partition, .. } = self;
         for (spec, rows) in topology.stores.iter().zip(stores) {
             if let Some(rows) = rows {
-                suppress::flush(spec, rows, output, *partition);
+                suppress::flush_buffer_to_changelog(spec, rows, output, *partition);
             }
         }
         Ok(())
@@ -292,11 +292,11 @@ impl Task {
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
-        self.stores.iter_mut().flatten().for_each(Rows::abort);
+        self.stores.iter_mut().flatten().for_each(TransactionalStore::abort);
         self.clocks.clone_from(&self.committed_clocks);
         self.dropped_records = self.committed_dropped_records;
         self.output.clear();
-        self.cache.iter_mut().for_each(Cache::clear);
+        self.cache.iter_mut().for_each(RecordCache::clear);
         self.create_operators();
     }
 
@@ -304,7 +304,7 @@ impl Task {
     /// first changelog record that has not been applied to the store.
     pub fn changelog_offsets(&self) -> impl Iterator<Item = (usize, Offset)> {
         let stores = self.topology.stores.iter().zip(&self.stores);
-        stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog())))
+        stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog_offset())))
     }
 
     /// Applies a changelog record to its store. The next commit persists it.
@@ -322,7 +322,8 @@ impl Task {
             stores.find(|(spec, _)| spec.changelog == changelog).expect("the changelog belongs to this task");
         let rows = rows.as_mut().expect("the changelog belongs to this task");
         let Some(key) = incoming.key else { return Ok(()) };
-        restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(TaskError::Row)
+        restore_changelog_record(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp)
+            .map_err(TaskError::Row)
     }
 
     /// Returns the timestamps that the operators track, as of the last commit. The application stores them with its

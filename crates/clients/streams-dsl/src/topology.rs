@@ -2,7 +2,7 @@
 
 use crate::datum::DeserializationError;
 use crate::operators::builder::pattern_topic_name;
-use crate::runtime::graph::{Graph, Invalid, Node, Role, ScheduledNode, StoreKind, StoreSpec, Topic};
+use crate::runtime::graph::{Graph, Invalid, Node, NodeRole, ScheduledNode, StoreKind, StoreSpec, Topic};
 use crate::runtime::source::TimestampExtractor;
 use crate::{PunctuationType, StreamsBuilder};
 use regex::Regex;
@@ -26,9 +26,9 @@ pub struct Topology {
     /// Maps the index of each matched topic to the index of its pattern.
     pattern_by_topic: BTreeMap<usize, usize>,
     /// Timestamp extractors by topic or pattern index.
-    extractors: BTreeMap<usize, TimestampExtractor>,
+    timestamp_extractors: BTreeMap<usize, TimestampExtractor>,
     pub(crate) clock_count: usize,
-    copartitioned: Vec<BTreeSet<String>>,
+    copartition_groups: Vec<BTreeSet<String>>,
 }
 
 /// An independent part of a topology. It runs as one task for each partition of its input topics.
@@ -74,15 +74,15 @@ impl Topology {
         let builder = StreamsBuilder::new();
         define(&builder);
         let mut graph = builder.graph.borrow_mut();
-        let (nodes, schedules) = graph.write()?;
+        let (nodes, schedules) = graph.write_nodes()?;
         check_stores(&graph)?;
         let decorate = |topic: &Topic| match topic.internal {
             true => format!("{application_id}-{}", topic.name).into(),
             false => topic.name.as_str().into(),
         };
         Ok(Arc::new(Topology {
-            groups: group(&nodes),
-            extractors: resolve_extractors(&graph, &nodes)?,
+            groups: group_into_subtopologies(&nodes),
+            timestamp_extractors: resolve_extractors(&graph, &nodes)?,
             nodes: nodes.into(),
             schedules: schedules.into(),
             stores: graph.stores.clone(),
@@ -91,7 +91,7 @@ impl Topology {
             patterns: graph.patterns.clone(),
             pattern_by_topic: BTreeMap::new(),
             clock_count: graph.clock_count,
-            copartitioned: graph.copartitioned.clone(),
+            copartition_groups: graph.copartition_groups.clone(),
         }))
     }
 
@@ -129,7 +129,7 @@ impl Topology {
     #[must_use]
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
         let pattern = self.matching_pattern(topic)?;
-        let reads = |node: &Node| matches!(node.role, Role::Source { topic, .. } if topic == pattern);
+        let reads = |node: &Node| matches!(node.role, NodeRole::Source { topic, .. } if topic == pattern);
         self.nodes.iter().position(reads).map(|node| self.groups[node])
     }
 
@@ -146,7 +146,7 @@ impl Topology {
         value: Option<&[u8]>,
         timestamp: Timestamp,
     ) -> Result<Timestamp, DeserializationError> {
-        match (self.extractors.get(&self.source_index(topic)), value) {
+        match (self.timestamp_extractors.get(&self.source_index(topic)), value) {
             (Some(extract), Some(value)) => extract(value, timestamp),
             _ => Ok(timestamp),
         }
@@ -186,10 +186,10 @@ impl Topology {
     #[must_use]
     pub fn subtopologies(&self) -> Vec<Subtopology> {
         let count = self.groups.iter().max().map_or(0, |last| last + 1);
-        (0..count).map(|id| self.subtopology(id)).collect()
+        (0..count).map(|id| self.build_subtopology(id)).collect()
     }
 
-    fn subtopology(&self, id: usize) -> Subtopology {
+    fn build_subtopology(&self, id: usize) -> Subtopology {
         let mut found = Subtopology {
             sources: Vec::new(),
             sinks: Vec::new(),
@@ -201,16 +201,16 @@ impl Topology {
         for node in self.nodes_of(id).map(|node| &self.nodes[node]) {
             stores.extend(&node.stores);
             match &node.role {
-                Role::Source { topic, .. } => {
+                NodeRole::Source { topic, .. } => {
                     topics.insert(&node.name, self.expand_pattern(*topic));
                     found.sources.extend(self.expand_pattern(*topic));
                 }
-                Role::GlobalSource { topic } => {
+                NodeRole::GlobalSource { topic } => {
                     found.sources.push(*topic);
                     found.is_global = true;
                 }
-                Role::Sink { topic, .. } if !found.sinks.contains(topic) => found.sinks.push(*topic),
-                Role::Processor(_) | Role::GlobalTable | Role::Sink { .. } => {}
+                NodeRole::Sink { topic, .. } if !found.sinks.contains(topic) => found.sinks.push(*topic),
+                NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => {}
             }
         }
         let store = |&store: &usize| {
@@ -221,7 +221,7 @@ impl Topology {
         let together =
             |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name)).flatten().copied().collect();
         found.copartitioned =
-            self.copartitioned.iter().map(together).filter(|group: &Vec<usize>| group.len() > 1).collect();
+            self.copartition_groups.iter().map(together).filter(|group: &Vec<usize>| group.len() > 1).collect();
         found
     }
 
@@ -236,7 +236,7 @@ impl Topology {
 
 fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
     let sources =
-        nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
+        nodes.iter().filter_map(|node| if let NodeRole::Source { topic, .. } = node.role { Some(topic) } else { None });
     let to_indexed = |(name, extractor): (&String, &TimestampExtractor)| {
         let names = [name.clone(), pattern_topic_name(name)];
         let found =
@@ -245,7 +245,7 @@ fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, T
             || Invalid(format!("{name} has a timestamp extractor, but no stream or table reads it; check the name"));
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
-    graph.extractors.iter().map(to_indexed).collect()
+    graph.timestamp_extractors.iter().map(to_indexed).collect()
 }
 
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {
@@ -257,7 +257,7 @@ fn check_stores(graph: &Graph) -> Result<(), Invalid> {
 }
 
 /// Groups nodes that are connected or share a store into subtopologies, numbered in the order of their first nodes.
-fn group(nodes: &[Node]) -> Vec<usize> {
+fn group_into_subtopologies(nodes: &[Node]) -> Vec<usize> {
     let mut groups: Vec<usize> = (0..nodes.len()).collect();
     let mut first_with_store = BTreeMap::new();
     for (id, node) in nodes.iter().enumerate() {
@@ -288,9 +288,9 @@ impl fmt::Display for Topology {
             writeln!(f, "{indent}Sub-topology: {id}{suffix}")?;
             // Sort by the number of downstream nodes, largest first, and then by name.
             let mut nodes: Vec<usize> = self.nodes_of(id).collect();
-            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.size(node)), &self.nodes[node].name));
+            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.reachable_node_count(node)), &self.nodes[node].name));
             for node in nodes {
-                self.describe(f, &self.nodes[node])?;
+                self.describe_node(f, &self.nodes[node])?;
             }
             writeln!(f)?;
         }
@@ -301,35 +301,35 @@ impl fmt::Display for Topology {
 impl Topology {
     /// Returns the number of nodes reachable from `node`, including itself. A node that is reachable by several paths
     /// is counted once per path.
-    fn size(&self, node: usize) -> usize {
-        1 + self.nodes[node].children.iter().map(|&child| self.size(child)).sum::<usize>()
+    fn reachable_node_count(&self, node: usize) -> usize {
+        1 + self.nodes[node].children.iter().map(|&child| self.reachable_node_count(child)).sum::<usize>()
     }
 
-    fn describe(&self, f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
+    fn describe_node(&self, f: &mut fmt::Formatter<'_>, node: &Node) -> fmt::Result {
         let names = |nodes: &[usize]| {
             let mut nodes = nodes.to_vec();
-            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.size(node)), &self.nodes[node].name));
+            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.reachable_node_count(node)), &self.nodes[node].name));
             let names: Vec<&str> = nodes.iter().map(|&node| &self.nodes[node].name[..]).collect();
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
         };
         let name = &node.name;
         match &node.role {
-            Role::Source { topic, .. } if self.patterns.contains_key(topic) => {
+            NodeRole::Source { topic, .. } if self.patterns.contains_key(topic) => {
                 let between_slashes = &self.topics[*topic];
                 writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
             }
-            Role::Source { topic, .. } | Role::GlobalSource { topic } => {
+            NodeRole::Source { topic, .. } | NodeRole::GlobalSource { topic } => {
                 writeln!(f, "    Source: {name} (topics: [{}])", self.unprefixed_topics[*topic].name)?;
             }
-            Role::Processor(_) | Role::GlobalTable => {
+            NodeRole::Processor(_) | NodeRole::GlobalTable => {
                 let stores: Vec<&str> = node.stores.iter().map(|&store| &self.stores[store].name[..]).collect();
                 writeln!(f, "    Processor: {name} (stores: [{}])", stores.join(", "))?;
             }
-            Role::Sink { topic, .. } => {
+            NodeRole::Sink { topic, .. } => {
                 writeln!(f, "    Sink: {name} (topic: {})", self.unprefixed_topics[*topic].name)?
             }
         }
-        if !matches!(node.role, Role::Sink { .. }) {
+        if !matches!(node.role, NodeRole::Sink { .. }) {
             writeln!(f, "      --> {}", names(&node.children))?;
         }
         if !node.parents.is_empty() {

@@ -54,7 +54,7 @@ impl TimeWindows {
     /// Panics if `size` is less than a millisecond.
     #[must_use]
     pub fn of_size(size: Duration) -> TimeWindows {
-        let size_ms = millis(size);
+        let size_ms = to_clamped_millis(size);
         assert!(size_ms > 0, "window size must be at least 1 ms, got {size:?}");
         TimeWindows { size_ms, advance_ms: size_ms, grace_ms: 0 }
     }
@@ -62,7 +62,7 @@ impl TimeWindows {
     /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> TimeWindows {
-        TimeWindows { grace_ms: millis(grace), ..self }
+        TimeWindows { grace_ms: to_clamped_millis(grace), ..self }
     }
 
     /// Turns these into hopping windows that start every `advance`.
@@ -72,7 +72,7 @@ impl TimeWindows {
     /// Panics if `advance` is less than a millisecond or greater than the window size.
     #[must_use]
     pub fn advance_by(self, advance: Duration) -> TimeWindows {
-        let advance_ms = millis(advance);
+        let advance_ms = to_clamped_millis(advance);
         let size_ms = self.size_ms;
         assert!(
             advance_ms > 0 && advance_ms <= size_ms,
@@ -99,13 +99,13 @@ impl SlidingWindows {
     /// Creates windows of records that are at most `difference` apart.
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> SlidingWindows {
-        SlidingWindows { difference_ms: millis(difference), grace_ms: 0 }
+        SlidingWindows { difference_ms: to_clamped_millis(difference), grace_ms: 0 }
     }
 
     /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SlidingWindows {
-        SlidingWindows { grace_ms: millis(grace), ..self }
+        SlidingWindows { grace_ms: to_clamped_millis(grace), ..self }
     }
 }
 
@@ -120,13 +120,13 @@ impl SessionWindows {
     /// Creates session windows in which records at most `gap` apart belong to the same session.
     #[must_use]
     pub fn of_inactivity_gap(gap: Duration) -> SessionWindows {
-        SessionWindows { gap_ms: millis(gap), grace_ms: 0 }
+        SessionWindows { gap_ms: to_clamped_millis(gap), grace_ms: 0 }
     }
 
     /// Sets the grace period: a session accepts records until stream time is `grace` past its end plus the gap.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SessionWindows {
-        SessionWindows { grace_ms: millis(grace), ..self }
+        SessionWindows { grace_ms: to_clamped_millis(grace), ..self }
     }
 }
 
@@ -143,26 +143,26 @@ impl JoinWindows {
     /// Creates a join window for records that are at most `difference` apart.
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> JoinWindows {
-        let ms = millis(difference);
+        let ms = to_clamped_millis(difference);
         JoinWindows { before_ms: ms, after_ms: ms, grace_ms: 0, emit_unmatched_eagerly: false }
     }
 
     /// Sets the grace period: late records are joined until stream time is `grace` past the end of their window.
     #[must_use]
     pub fn grace(self, grace: Duration) -> JoinWindows {
-        JoinWindows { grace_ms: millis(grace), ..self }
+        JoinWindows { grace_ms: to_clamped_millis(grace), ..self }
     }
 
     /// Sets how much earlier the other stream's record may be.
     #[must_use]
     pub fn before(self, before: Duration) -> JoinWindows {
-        JoinWindows { before_ms: millis(before), ..self }
+        JoinWindows { before_ms: to_clamped_millis(before), ..self }
     }
 
     /// Sets how much later the other stream's record may be.
     #[must_use]
     pub fn after(self, after: Duration) -> JoinWindows {
-        JoinWindows { after_ms: millis(after), ..self }
+        JoinWindows { after_ms: to_clamped_millis(after), ..self }
     }
 
     /// Makes a left or outer join emit an unmatched record immediately, without waiting to see whether a match arrives
@@ -198,7 +198,7 @@ const DURATION_MAX: i64 = 1 << 59;
 /// The greatest timestamp that a record may have.
 pub(crate) const TIMESTAMP_MAX: Timestamp = Timestamp(1 << 61);
 
-pub(crate) fn millis(duration: Duration) -> i64 {
+pub(crate) fn to_clamped_millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).map_or(DURATION_MAX, |millis| millis.min(DURATION_MAX))
 }
 

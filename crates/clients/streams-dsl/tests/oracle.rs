@@ -26,7 +26,7 @@ fn group_by_topic(result: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
 }
 
 /// Parses the lines of a topology description. The names within a line are compared as a set.
-fn names(result: &Json) -> Vec<(String, BTreeSet<String>)> {
+fn parse_description_names(result: &Json) -> Vec<(String, BTreeSet<String>)> {
     let lines = result["topology"].as_str().unwrap_or_default().lines().map(str::trim);
     let parted = lines.filter(|line| !line.is_empty()).map(|line| {
         let (node, names) = line.split_once("(stores: ").or_else(|| line.split_once(' ')).unwrap_or((line, ""));
@@ -52,7 +52,7 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
                 differ.push(format!("{}: {topic}\n  expected {expected:?}\n  got      {got:?}", case["id"]));
             }
         }
-        if expected["topology"].is_string() && names(&expected) != names(&got) {
+        if expected["topology"].is_string() && parse_description_names(&expected) != parse_description_names(&got) {
             differ.push(format!("{}: names\n{}\n{}", case["id"], expected["topology"], got["topology"]));
         }
         // A restart resets the count of dropped records, so compare the counts only if no restarts were injected.
@@ -66,29 +66,29 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
     cases.lines().count()
 }
 
-const CASES: &str = include_str!("../testdata/cases.jsonl");
-const EXPECTED: &str = include_str!("../testdata/answers.jsonl");
-const RANDOM_CASES: &str = include_str!("../testdata/random.jsonl");
-const RANDOM_EXPECTED: &str = include_str!("../testdata/random-answers.jsonl");
+const CASES_JSONL: &str = include_str!("../testdata/cases.jsonl");
+const EXPECTED_RESULTS_JSONL: &str = include_str!("../testdata/answers.jsonl");
+const RANDOM_CASES_JSONL: &str = include_str!("../testdata/random.jsonl");
+const RANDOM_EXPECTED_RESULTS_JSONL: &str = include_str!("../testdata/random-answers.jsonl");
 
 #[test]
 fn handwritten_cases_match_kafka_streams() {
-    assert!(check_cases(CASES, EXPECTED, InjectedFault::None) >= 70);
+    assert!(check_cases(CASES_JSONL, EXPECTED_RESULTS_JSONL, InjectedFault::None) >= 70);
 }
 
 #[test]
 fn random_cases_match_kafka_streams() {
-    assert_eq!(check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::None), 300);
+    assert_eq!(check_cases(RANDOM_CASES_JSONL, RANDOM_EXPECTED_RESULTS_JSONL, InjectedFault::None), 300);
 }
 
 #[test]
 fn aborted_transactions_do_not_change_results() {
-    check_cases(CASES, EXPECTED, InjectedFault::AbortFirstAttempt);
-    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::AbortFirstAttempt);
+    check_cases(CASES_JSONL, EXPECTED_RESULTS_JSONL, InjectedFault::AbortFirstAttempt);
+    check_cases(RANDOM_CASES_JSONL, RANDOM_EXPECTED_RESULTS_JSONL, InjectedFault::AbortFirstAttempt);
 }
 
 #[test]
 fn restoring_stores_from_changelogs_does_not_change_results() {
-    check_cases(CASES, EXPECTED, InjectedFault::RestartAfterEachRecord);
-    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::RestartAfterEachRecord);
+    check_cases(CASES_JSONL, EXPECTED_RESULTS_JSONL, InjectedFault::RestartAfterEachRecord);
+    check_cases(RANDOM_CASES_JSONL, RANDOM_EXPECTED_RESULTS_JSONL, InjectedFault::RestartAfterEachRecord);
 }

@@ -8,7 +8,7 @@ use thalweg_streams::dsl::{Datum, KStream, KTable, Key, Materialized, StreamsBui
 use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// Marks the end of a key's records. It is excluded from all results.
-const END: i32 = i32::MAX;
+const END_MARKER_VALUE: i32 = i32::MAX;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 fn is_result<K: AsRef<str>>(key: Option<&K>) -> bool {
@@ -40,7 +40,7 @@ fn add_print_placeholder<K: Key, V: Send + Sync + 'static>(stream: &KStream<K, V
 fn smoke_topology(builder: &StreamsBuilder) {
     let source = builder.stream::<String, i32>("data");
     source.filter(|key, _| is_result(key)).to("echo");
-    let data = source.filter(|_, value| *value != END);
+    let data = source.filter(|_, value| *value != END_MARKER_VALUE);
     add_print_placeholder(&data);
     let data = data.group_by_key();
 

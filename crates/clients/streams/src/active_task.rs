@@ -199,7 +199,7 @@ impl ActiveTask {
     }
 
     /// Returns whether the task has anything to process or commit.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub(crate) fn has_pending_work(&self) -> bool {
         self.is_dirty || self.inputs.iter().any(|input| input.buffered_records > 0)
     }
 
@@ -223,7 +223,7 @@ impl ActiveTask {
                 (None, None) => match self.task.process(globals, topic, record.as_input_record(timestamp), now) {
                     Ok(()) => None,
                     Err(TaskError::Record(reason)) => Some(reason.to_string()),
-                    Err(error) => return Err(self.failed(error)),
+                    Err(error) => return Err(self.task_error(error)),
                 },
             };
             if let Some(reason) = reason {
@@ -244,12 +244,12 @@ impl ActiveTask {
     }
 
     /// Returns whether this task has yet to process the given record.
-    pub(crate) fn has_yet_to_process(&self, (topic, partition, offset): RecordPosition) -> bool {
+    pub(crate) fn is_record_unprocessed(&self, (topic, partition, offset): RecordPosition) -> bool {
         let is_before = |input: &InputPartition| input.topic == topic && input.committable_offset() <= offset;
         self.id.partition == partition && self.inputs.iter().any(is_before)
     }
 
-    pub(crate) fn failed(&self, cause: TaskError) -> Error {
+    pub(crate) fn task_error(&self, cause: TaskError) -> Error {
         Error::Task { task: self.id, cause }
     }
 

@@ -58,7 +58,7 @@ impl App {
         define: impl FnOnce(&StreamsBuilder),
         mut options: StreamsOptions,
     ) -> Result<App, Error> {
-        options.check()?;
+        options.validate()?;
         let topology = Topology::build(application, define)?;
         options.group_protocol = options.group_protocol_for(&topology)?;
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
@@ -129,7 +129,7 @@ impl App {
             // Boxed so that this short-lived setup does not enlarge a future that may stay idle for a long time.
             let shared = tokio::select! {
                 biased;
-                shared = Box::pin(self.prepare(&patterns, &state)) => Arc::new(shared?),
+                shared = Box::pin(self.prepare_shared_state(&patterns, &state)) => Arc::new(shared?),
                 () = &mut stop => return Ok(()),
             };
             handle.mark_started(&shared);
@@ -153,7 +153,11 @@ impl App {
     }
 
     /// Creates the missing internal topics and builds the shared state.
-    async fn prepare(&self, patterns: &PatternResolver<'_>, state: &State) -> Result<AppShared, Error> {
+    async fn prepare_shared_state(
+        &self,
+        patterns: &PatternResolver<'_>,
+        state: &LocalState,
+    ) -> Result<AppShared, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |index: &usize| topology.patterns().all(|pattern| pattern != *index);
         let topics: Vec<&str> =
@@ -184,25 +188,25 @@ impl App {
         })
     }
 
-    fn open_state(&self) -> Result<State, Error> {
+    fn open_state(&self) -> Result<LocalState, Error> {
         if let Some(shared_dir) = &self.options.shared_state_dir {
-            return Ok(State {
+            return Ok(LocalState {
                 stores: Arc::new(shared_dir.stores(&self.application)),
                 state_dir: shared_dir.state_dir(),
             });
         }
         let dir = StateDir::lock_first_free(&self.options.state_dir, &self.application)?;
         let stores = match self.options.state_storage {
-            StateStorage::Disk => Stores::on_disk(&dir.path().join("stores"), self.options.memory())?,
+            StateStorage::Disk => Stores::on_disk(&dir.path().join("stores"), self.options.memory_budget())?,
             StateStorage::Memory => Stores::in_memory(),
         };
-        Ok(State { stores: Arc::new(stores), state_dir: Arc::new(dir) })
+        Ok(LocalState { stores: Arc::new(stores), state_dir: Arc::new(dir) })
     }
 }
 
 /// The local state of an application: its stores and its state directory. The stores are declared first so that they
 /// are dropped, and thus closed, before the directory is unlocked.
-struct State {
+struct LocalState {
     stores: Arc<Stores>,
     state_dir: Arc<StateDir>,
 }
@@ -213,7 +217,7 @@ mod tests {
     use client::Client;
     use std::future::Pending;
 
-    fn size<F: Future>(_: impl FnOnce(App, Client, Pending<()>) -> F) -> usize {
+    fn future_size_bytes<F: Future>(_: impl FnOnce(App, Client, Pending<()>) -> F) -> usize {
         size_of::<F>()
     }
 
@@ -221,7 +225,7 @@ mod tests {
     /// host a thousand idle applications.
     #[test]
     fn embedded_application_future_is_small() {
-        let bytes = size(App::run_on_current_thread);
+        let bytes = future_size_bytes(App::run_on_current_thread);
         assert!(bytes <= 4 * 1024, "{bytes} bytes");
     }
 }

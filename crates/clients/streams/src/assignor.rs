@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Uuid;
 
-const VERSION: u8 = 1;
+const SUBSCRIPTION_INFO_VERSION: u8 = 1;
 /// Size of one encoded entry: subtopology, partition and offset.
 const ENTRY_BYTES: usize = 4 + 4 + 8;
 
@@ -61,7 +61,7 @@ impl TaskAssignor {
         }
     }
 
-    fn tasks(&self, counts: &BTreeMap<String, i32>) -> Vec<TaskId> {
+    fn all_task_ids(&self, counts: &BTreeMap<String, i32>) -> Vec<TaskId> {
         let count = |topic: &Arc<str>| counts.get(&**topic).copied().unwrap_or(0);
         let tasks_for = |(&subtopology, topics): (&usize, &Vec<Arc<str>>)| {
             let partitions = topics.iter().map(count).max().unwrap_or(0);
@@ -88,7 +88,7 @@ impl Assignor for TaskAssignor {
     }
 
     fn user_data(&self) -> Vec<u8> {
-        write(&self.subscription)
+        encode_subscription_info(&self.subscription)
     }
 
     fn assign(
@@ -96,11 +96,13 @@ impl Assignor for TaskAssignor {
         members: &BTreeMap<String, Subscription>,
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        let member = |(id, subscription): (&'_ String, &Subscription)| (id.clone(), read(&subscription.user_data));
+        let member = |(id, subscription): (&'_ String, &Subscription)| {
+            (id.clone(), decode_subscription_info(&subscription.user_data))
+        };
         let subscription: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
         let members = subscription.iter().map(|(id, subscription)| Member::new(id, subscription.clone()));
-        let tasks = self.tasks(counts);
-        let mut shared = share(members.collect(), &tasks);
+        let tasks = self.all_task_ids(counts);
+        let mut shared = distribute_tasks(members.collect(), &tasks);
         for task in tasks.iter().filter(|task| self.stateful_subtopologies.contains(&task.subtopology)) {
             assign_standbys(&mut shared, *task, self.num_standby_replicas);
         }
@@ -112,7 +114,7 @@ impl Assignor for TaskAssignor {
                 read.for_each(|topic| partitions.entry(topic.to_string()).or_default().push(partition));
             }
             let standbys = member.standby_tasks.into_iter().map(|task| (task, 0)).collect();
-            let user_data = write(&SubscriptionInfo { process: Uuid::ZERO, stored: standbys });
+            let user_data = encode_subscription_info(&SubscriptionInfo { process: Uuid::ZERO, stored: standbys });
             (member.id.to_owned(), Assignment { partitions, user_data })
         };
         shared.into_iter().map(assignment).collect()
@@ -127,12 +129,12 @@ impl<'m> Member<'m> {
 
 /// Decodes the standby tasks from an assignment's user data.
 pub(crate) fn decode_standby_tasks(user_data: &[u8]) -> BTreeSet<TaskId> {
-    read(user_data).stored.into_keys().collect()
+    decode_subscription_info(user_data).stored.into_keys().collect()
 }
 
 /// Distributes `tasks` evenly among `members`. Each task goes to the member with the most up-to-date state for it,
 /// among the members that still have capacity. Tasks that no such member has state for go to the least loaded members.
-fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> {
+fn distribute_tasks<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> {
     if members.is_empty() {
         return members;
     }
@@ -177,8 +179,8 @@ fn assign_standbys(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
     }
 }
 
-fn write(subscription: &SubscriptionInfo) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+fn encode_subscription_info(subscription: &SubscriptionInfo) -> Vec<u8> {
+    let mut bytes = vec![SUBSCRIPTION_INFO_VERSION];
     bytes.extend_from_slice(&subscription.process.to_bytes());
     for (task, offset) in &subscription.stored {
         let subtopology = i32::try_from(task.subtopology).unwrap_or(i32::MAX);
@@ -190,8 +192,8 @@ fn write(subscription: &SubscriptionInfo) -> Vec<u8> {
 }
 
 /// Decodes user data. An unknown format is treated as a member without state.
-fn read(bytes: &[u8]) -> SubscriptionInfo {
-    let Some((&VERSION, rest)) = bytes.split_first() else { return SubscriptionInfo::default() };
+fn decode_subscription_info(bytes: &[u8]) -> SubscriptionInfo {
+    let Some((&SUBSCRIPTION_INFO_VERSION, rest)) = bytes.split_first() else { return SubscriptionInfo::default() };
     let Some((process, entries)) = rest.split_first_chunk::<16>() else { return SubscriptionInfo::default() };
     let (entries, _) = entries.as_chunks::<ENTRY_BYTES>();
     let entry = |entry: &[u8; ENTRY_BYTES]| {
@@ -205,41 +207,48 @@ fn read(bytes: &[u8]) -> SubscriptionInfo {
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, SubscriptionInfo, TaskId, assign_standbys, read, share, write};
+    use super::{
+        Member, SubscriptionInfo, TaskId, assign_standbys, decode_subscription_info, distribute_tasks,
+        encode_subscription_info,
+    };
     use types::Uuid;
 
-    fn tasks(count: i32) -> Vec<TaskId> {
+    fn task_ids(count: i32) -> Vec<TaskId> {
         (0..count).map(|partition| TaskId { subtopology: 0, partition }).collect()
     }
 
-    fn member<'m>(id: &'m str, stored: &[(i32, i64)]) -> Member<'m> {
+    fn member_with_state<'m>(id: &'m str, stored: &[(i32, i64)]) -> Member<'m> {
         let stored = stored.iter().map(|&(partition, offset)| (TaskId { subtopology: 0, partition }, offset));
         let process = Uuid(id.bytes().map(u128::from).sum());
         Member::new(id, SubscriptionInfo { process, stored: stored.collect() })
     }
 
     fn assigned_partitions(members: Vec<Member<'_>>, count: i32) -> Vec<Vec<i32>> {
-        let shared = share(members, &tasks(count));
+        let shared = distribute_tasks(members, &task_ids(count));
         shared.into_iter().map(|member| member.tasks.iter().map(|task| task.partition).collect()).collect()
     }
 
     #[test]
     fn tasks_are_assigned_to_members_with_their_state() {
-        let members = vec![member("a", &[(1, 10), (3, 10)]), member("b", &[(0, 10), (2, 10), (3, 5)])];
+        let members =
+            vec![member_with_state("a", &[(1, 10), (3, 10)]), member_with_state("b", &[(0, 10), (2, 10), (3, 5)])];
         assert_eq!(assigned_partitions(members, 4), [vec![1, 3], vec![0, 2]]);
     }
 
     #[test]
     fn rebalance_moves_only_enough_tasks_to_balance_new_member() {
         let all: Vec<(i32, i64)> = (0..5).map(|partition| (partition, 7)).collect();
-        assert_eq!(assigned_partitions(vec![member("a", &all), member("b", &[])], 5), [vec![0, 1, 2], vec![3, 4]]);
+        assert_eq!(
+            assigned_partitions(vec![member_with_state("a", &all), member_with_state("b", &[])], 5),
+            [vec![0, 1, 2], vec![3, 4]]
+        );
     }
 
     #[test]
     fn task_counts_of_any_two_members_differ_by_at_most_one() {
         for (count, members) in [(1, 3), (4, 3), (7, 3), (9, 4)] {
             let all: Vec<(i32, i64)> = (0..count).map(|partition| (partition, 1)).collect();
-            let previous = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
+            let previous = (0..members).map(|id| member_with_state("m", if id == 0 { &all } else { &[] })).collect();
             let lengths: Vec<usize> = assigned_partitions(previous, count).iter().map(Vec::len).collect();
             let (most, least) = (lengths.iter().max().copied(), lengths.iter().min().copied());
             assert!(most <= least.map(|least| least + 1), "{lengths:?}");
@@ -250,12 +259,19 @@ mod tests {
     #[test]
     fn standby_is_assigned_to_other_process_preferring_one_with_state() {
         // The four members are threads: two in process a, one in process b and one in process c.
-        let mut members =
-            share(vec![member("a", &[]), member("a", &[]), member("b", &[]), member("c", &[(0, 5)])], &[]);
-        members[0].tasks = tasks(1);
-        assign_standbys(&mut members, tasks(1)[0], 1);
+        let mut members = distribute_tasks(
+            vec![
+                member_with_state("a", &[]),
+                member_with_state("a", &[]),
+                member_with_state("b", &[]),
+                member_with_state("c", &[(0, 5)]),
+            ],
+            &[],
+        );
+        members[0].tasks = task_ids(1);
+        assign_standbys(&mut members, task_ids(1)[0], 1);
         assert_eq!(members.iter().map(|member| member.standby_tasks.len()).collect::<Vec<_>>(), [0, 0, 0, 1]);
-        assign_standbys(&mut members, tasks(1)[0], 5);
+        assign_standbys(&mut members, task_ids(1)[0], 5);
         assert_eq!(members.iter().map(|member| member.standby_tasks.len()).collect::<Vec<_>>(), [0, 0, 1, 1]);
     }
 
@@ -263,13 +279,13 @@ mod tests {
     fn subscription_user_data_is_decoded_only_if_format_is_known() {
         let subscription =
             SubscriptionInfo { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
-        assert_eq!(read(&write(&subscription)), subscription);
+        assert_eq!(decode_subscription_info(&encode_subscription_info(&subscription)), subscription);
         assert_eq!(
-            read(&write(&subscription)[..20]),
+            decode_subscription_info(&encode_subscription_info(&subscription)[..20]),
             SubscriptionInfo { process: Uuid(7), ..SubscriptionInfo::default() }
         );
-        for foreign in [&[][..], &[9, 1, 2, 3], &write(&subscription)[..9]] {
-            assert_eq!(read(foreign), SubscriptionInfo::default());
+        for foreign in [&[][..], &[9, 1, 2, 3], &encode_subscription_info(&subscription)[..9]] {
+            assert_eq!(decode_subscription_info(foreign), SubscriptionInfo::default());
         }
     }
 }

@@ -22,7 +22,7 @@ pub enum ErrorPolicy {
 
 impl ErrorPolicy {
     /// Returns the dead-letter topic, if the policy uses one.
-    pub(crate) fn topic(&self, application: &str) -> Option<String> {
+    pub(crate) fn dead_letter_topic(&self, application: &str) -> Option<String> {
         let ErrorPolicy::DeadLetter(name) = self else { return None };
         Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
     }

@@ -8,18 +8,18 @@ pub(crate) const BYTES_MIN: usize = 1024 * 1024;
 /// An application's memory limit, from which the individual budgets are derived. The budgets for stores are shared by
 /// all stores. All other budgets apply per thread.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryBudget {
     pub(crate) bytes_max: usize,
     pub(crate) threads: usize,
 }
 
-impl Default for Memory {
+impl Default for MemoryBudget {
     fn default() -> Self {
-        Memory { bytes_max: DEFAULT_BYTES, threads: 1 }
+        MemoryBudget { bytes_max: DEFAULT_BYTES, threads: 1 }
     }
 }
 
-impl Memory {
+impl MemoryBudget {
     /// Returns the budget for committed rows that stores keep in memory.
     pub(crate) fn rows_bytes(self) -> usize {
         self.bytes_max / 2
@@ -31,7 +31,7 @@ impl Memory {
     }
 
     /// Returns the budget for uncommitted state changes. A thread that exceeds it commits early.
-    pub(crate) fn uncommitted_bytes(self) -> usize {
+    pub(crate) fn max_uncommitted_bytes(self) -> usize {
         self.bytes_max / 8 / self.threads
     }
 

@@ -37,7 +37,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    pub(crate) fn read(&self, tasks: usize) -> Metrics {
+    pub(crate) fn snapshot(&self, tasks: usize) -> Metrics {
         Metrics {
             tasks,
             processed: self.processed.get(),

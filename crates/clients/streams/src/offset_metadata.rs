@@ -9,22 +9,23 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeMap;
 
-const VERSION: u8 = 2;
+const METADATA_FORMAT_VERSION: u8 = 2;
 /// The prefix of the metadata entry names for a task's tracked timestamps. The timestamp's index is appended, as in
 /// `t1`.
-const PREFIX: &str = "t";
+const CLOCK_ENTRY_PREFIX: &str = "t";
 /// The name of the metadata entry that holds the number of tracked timestamps. A mismatch shows that a different
 /// topology wrote the metadata.
-const COUNT: &str = "clocks";
+const CLOCK_COUNT_ENTRY_NAME: &str = "clocks";
 
 /// Encodes the clocks. The first one is the stream time.
-pub(crate) fn write(clocks: &[i64]) -> String {
+pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
     let set = clocks.iter().enumerate().skip(1).filter(|(_, clock)| **clock >= 0);
-    let mut numbers: Vec<(String, i64)> = set.map(|(index, clock)| (format!("{PREFIX}{index}"), *clock)).collect();
+    let mut numbers: Vec<(String, i64)> =
+        set.map(|(index, clock)| (format!("{CLOCK_ENTRY_PREFIX}{index}"), *clock)).collect();
     if !numbers.is_empty() {
-        numbers.push((COUNT.to_owned(), clocks.len() as i64));
+        numbers.push((CLOCK_COUNT_ENTRY_NAME.to_owned(), clocks.len() as i64));
     }
-    let mut bytes = vec![VERSION];
+    let mut bytes = vec![METADATA_FORMAT_VERSION];
     bytes.extend_from_slice(&clocks.first().copied().unwrap_or(-1).to_be_bytes());
     bytes.extend_from_slice(&(numbers.len() as i32).to_be_bytes());
     for (name, number) in numbers {
@@ -37,20 +38,21 @@ pub(crate) fn write(clocks: &[i64]) -> String {
 
 /// Decodes `count` tracked timestamps from offset commit metadata. A missing timestamp is returned as -1, and is set
 /// again as the task processes new records.
-pub(crate) fn read(text: &str, count: usize) -> Vec<i64> {
+pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     let mut clocks = vec![-1; count];
     let Ok(bytes) = STANDARD.decode(text) else { return clocks };
     let Some((version, rest)) = bytes.split_first() else { return clocks };
-    let Some((time, rest)) = rest.split_first_chunk::<8>().filter(|_| (1..=VERSION).contains(version)) else {
+    let Some((time, rest)) = rest.split_first_chunk::<8>().filter(|_| (1..=METADATA_FORMAT_VERSION).contains(version))
+    else {
         return clocks;
     };
     if let Some(first) = clocks.first_mut() {
         *first = i64::from_be_bytes(*time);
     }
     let numbers = decode_named_values(rest);
-    if numbers.get(COUNT) == Some(&(count as i64)) {
+    if numbers.get(CLOCK_COUNT_ENTRY_NAME) == Some(&(count as i64)) {
         for (index, clock) in clocks.iter_mut().enumerate().skip(1) {
-            *clock = numbers.get(&*format!("{PREFIX}{index}")).copied().unwrap_or(-1);
+            *clock = numbers.get(&*format!("{CLOCK_ENTRY_PREFIX}{index}")).copied().unwrap_or(-1);
         }
     }
     clocks
@@ -74,29 +76,29 @@ fn decode_named_values(bytes: &[u8]) -> BTreeMap<&str, i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{read, write};
+    use super::{decode_clocks, encode_clocks};
 
     #[test]
     fn tracked_timestamps_round_trip_only_if_topology_is_unchanged() {
         let clocks = [1_700_000_000_000, -1, 42, 7];
-        assert_eq!(read(&write(&clocks), 4), clocks);
-        assert_eq!(read(&write(&clocks), 3), [1_700_000_000_000, -1, -1]);
+        assert_eq!(decode_clocks(&encode_clocks(&clocks), 4), clocks);
+        assert_eq!(decode_clocks(&encode_clocks(&clocks), 3), [1_700_000_000_000, -1, -1]);
     }
 
     #[test]
     fn reads_stream_time_written_by_kafka_streams() {
         // Both inputs hold a stream time of 1000. The first uses format version 2 with an empty entry list. The second
         // uses version 1, which has no entry list.
-        assert_eq!(read("AgAAAAAAAAPoAAAAAA==", 2), [1000, -1]);
-        assert_eq!(read("AQAAAAAAAAPo", 2), [1000, -1]);
-        assert_eq!(write(&[1000, -1]), "AgAAAAAAAAPoAAAAAA==");
+        assert_eq!(decode_clocks("AgAAAAAAAAPoAAAAAA==", 2), [1000, -1]);
+        assert_eq!(decode_clocks("AQAAAAAAAAPo", 2), [1000, -1]);
+        assert_eq!(encode_clocks(&[1000, -1]), "AgAAAAAAAAPoAAAAAA==");
     }
 
     #[test]
     fn unknown_metadata_is_ignored() {
         for text in ["", "AQ==", "CQAAAAAAAAPo", "hello", "AgAAAAAAAAPof////w=="] {
-            assert_eq!(read(text, 2)[1], -1, "{text}");
+            assert_eq!(decode_clocks(text, 2)[1], -1, "{text}");
         }
-        assert_eq!(read("CQAAAAAAAAPo", 2), [-1, -1]);
+        assert_eq!(decode_clocks("CQAAAAAAAAPo", 2), [-1, -1]);
     }
 }

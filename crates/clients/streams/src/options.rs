@@ -2,7 +2,7 @@
 
 use crate::dead_letters::ErrorPolicy;
 use crate::error::Error;
-use crate::memory::{self, Memory};
+use crate::memory::{self, MemoryBudget};
 use crate::shared_state_dir::SharedStateDir;
 use client::{ClientOptions, Isolation, Start};
 use config::Properties;
@@ -168,7 +168,7 @@ impl StreamsOptions {
         let mut options = StreamsOptions::default();
         for (name, value) in properties.iter() {
             config::check_resolved(name, value).map_err(|error| Error::Invalid(error.to_string()))?;
-            options.set(name, value)?;
+            options.set_config(name, value)?;
         }
         let security = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
         options.client.channel.security = security.map_err(|error| Error::Invalid(error.into()))?;
@@ -176,7 +176,7 @@ impl StreamsOptions {
     }
 
     /// Rejects invalid options.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn validate(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
             let (configured, least) = (self.memory_bytes_max, memory::BYTES_MIN);
             return Err(Error::Invalid(format!("memory.max.bytes is {configured}, but must be at least {least}")));
@@ -205,8 +205,8 @@ impl StreamsOptions {
         Ok(GroupProtocol::Classic)
     }
 
-    pub(crate) fn memory(&self) -> Memory {
-        Memory { bytes_max: self.memory_bytes_max, threads: self.threads.max(1) }
+    pub(crate) fn memory_budget(&self) -> MemoryBudget {
+        MemoryBudget { bytes_max: self.memory_bytes_max, threads: self.threads.max(1) }
     }
 
     pub(crate) fn isolation(&self) -> Isolation {
@@ -216,7 +216,7 @@ impl StreamsOptions {
         }
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
+    fn set_config(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let invalid = |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));
         let number = || value.parse::<u64>().map_err(|_| invalid("a number"));
         match name {

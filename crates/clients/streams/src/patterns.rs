@@ -52,9 +52,9 @@ impl PatternResolver<'_> {
         let cluster = self.client.refresh_all().await?;
         // A pattern must not match the application's dead-letter topics, because failed records would be reprocessed
         // forever. It must not match the topic used for remote queries either, because that is not input data.
-        let [unreadable, failed] =
-            [&self.options.on_decode_error, &self.options.failed].map(|policy| policy.topic(self.application));
-        let app_topics = [unreadable, failed, Some(remote_queries::topic(self.application))];
+        let [unreadable, failed] = [&self.options.on_decode_error, &self.options.failed]
+            .map(|policy| policy.dead_letter_topic(self.application));
+        let app_topics = [unreadable, failed, Some(remote_queries::query_topic_name(self.application))];
         let topics = cluster.topics.values().filter(|topic| {
             !topic.internal && !app_topics.iter().flatten().any(|app_topics| *app_topics == topic.name)
         });

@@ -45,7 +45,7 @@ impl ResolvedTopology {
     /// Resolves the topology. `count` returns the partition count of a user topic, or `None` if it does not exist.
     pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<ResolvedTopology, Error> {
         let subtopologies = topology.subtopologies();
-        let counts = PartitionCounts::find(topology, &subtopologies, count)?;
+        let counts = PartitionCounts::for_source_topics(topology, &subtopologies, count)?;
         let mut internal = Vec::new();
         for (&topic, &partitions) in counts.0.iter().filter(|(topic, _)| topology.is_internal(**topic)) {
             internal.push(InternalTopic {
@@ -58,12 +58,12 @@ impl ResolvedTopology {
         for (id, subtopology) in subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global) {
             for store in &subtopology.stores {
                 let name = topology.topics()[store.changelog].clone();
-                let (partitions, configs) = (counts.tasks(subtopology), changelog_configs(store.kind));
+                let (partitions, configs) = (counts.task_count(subtopology), changelog_configs(store.kind));
                 internal.push(InternalTopic { name, partitions, configs });
                 subtopology_by_changelog.insert(store.changelog, id);
             }
         }
-        let tasks = subtopologies.iter().map(|subtopology| counts.tasks(subtopology)).collect();
+        let tasks = subtopologies.iter().map(|subtopology| counts.task_count(subtopology)).collect();
         let reads = |(id, subtopology): (usize, &Subtopology)| {
             subtopology.sources.iter().map(|&topic| (topic, id)).collect::<Vec<_>>()
         };
@@ -121,7 +121,7 @@ impl ResolvedTopology {
 struct PartitionCounts(BTreeMap<usize, i32>);
 
 impl PartitionCounts {
-    fn find(
+    fn for_source_topics(
         topology: &Topology,
         subtopologies: &[Subtopology],
         count: impl Fn(&str) -> Option<i32>,
@@ -147,7 +147,7 @@ impl PartitionCounts {
         counts.derive_repartition_counts(topology, subtopologies, unknown)?;
         for subtopology in subtopologies {
             for together in &subtopology.copartitioned {
-                counts.level(topology, together)?;
+                counts.enforce_copartitioning(topology, together)?;
             }
         }
         Ok(counts)
@@ -188,7 +188,7 @@ impl PartitionCounts {
     }
 
     /// Enforces co-partitioning of joined topics. Internal topics adopt the partition count of the user's topics.
-    fn level(&mut self, topology: &Topology, together: &[usize]) -> Result<(), Error> {
+    fn enforce_copartitioning(&mut self, topology: &Topology, together: &[usize]) -> Result<(), Error> {
         let (ours, external): (Vec<usize>, Vec<usize>) =
             together.iter().partition(|&&topic| topology.is_internal(topic));
         let numbers: BTreeSet<i32> = external.iter().map(|topic| self.0[topic]).collect();
@@ -208,7 +208,7 @@ impl PartitionCounts {
     }
 
     /// Returns the number of tasks, which is one per partition number.
-    fn tasks(&self, subtopology: &Subtopology) -> i32 {
+    fn task_count(&self, subtopology: &Subtopology) -> i32 {
         subtopology.sources.iter().map(|topic| self.0[topic]).max().unwrap_or(0)
     }
 }

@@ -2,7 +2,7 @@
 //! with its own threads and files, for each application.
 
 use crate::error::Error;
-use crate::memory::Memory;
+use crate::memory::MemoryBudget;
 use crate::state_dir::StateDir;
 use crate::stores::{StateDatabase, Stores};
 use std::fmt;
@@ -31,7 +31,7 @@ impl SharedStateDir {
     /// Fails if the directory or its database cannot be opened.
     pub fn open(root: &Path) -> Result<SharedStateDir, Error> {
         let state_dir = Arc::new(StateDir::lock_first_free(root, "shared")?);
-        let files = StateDatabase::open(&state_dir.path().join("stores"), Memory::default())?;
+        let files = StateDatabase::open(&state_dir.path().join("stores"), MemoryBudget::default())?;
         Ok(SharedStateDir { state_dir, files })
     }
 
@@ -41,7 +41,7 @@ impl SharedStateDir {
     ///
     /// Fails on a disk error.
     pub fn delete_state(&self, application: &str) -> Result<(), Error> {
-        self.files.delete_stores_with_prefix(&prefix(application))
+        self.files.delete_stores_with_prefix(&store_name_prefix(application))
     }
 
     pub(crate) fn state_dir(&self) -> Arc<StateDir> {
@@ -49,11 +49,11 @@ impl SharedStateDir {
     }
 
     pub(crate) fn stores(&self, application: &str) -> Stores {
-        Stores::in_shared_database(self.files.clone(), prefix(application))
+        Stores::in_shared_database(self.files.clone(), store_name_prefix(application))
     }
 }
 
-fn prefix(application: &str) -> String {
+fn store_name_prefix(application: &str) -> String {
     format!("{application}/")
 }
 
@@ -79,7 +79,7 @@ mod tests {
             open(name).apply(changes, Offset(5));
         }
         assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
-        assert_eq!(shared_dir.stores("a").stored().expect("progress"), [(task, 5)].into());
+        assert_eq!(shared_dir.stores("a").task_offset_sums().expect("progress"), [(task, 5)].into());
         shared_dir.delete_state("a").expect("the state should be deleted");
         assert_eq!((open("a").get(b"k"), open("a").changelog()), (None, Offset(0)));
         assert_eq!(open("ab").get(b"k").as_deref(), Some(&b"2"[..]));

@@ -54,7 +54,7 @@ impl StateDir {
     }
 
     /// Returns the process ID used with the group and the transaction coordinator. It is stable across restarts.
-    pub(crate) fn process(&self) -> Uuid {
+    pub(crate) fn process_id(&self) -> Uuid {
         self.process
     }
 }
@@ -87,11 +87,11 @@ mod tests {
         let scratch = TempDir::new("state-dir");
         let first = StateDir::lock_first_free(&scratch, "app").expect("a state directory should be locked");
         let second = StateDir::lock_first_free(&scratch, "app").expect("a second state directory should be locked");
-        assert_ne!((first.path(), first.process()), (second.path(), second.process()));
-        let (path, process) = (first.path().to_owned(), first.process());
+        assert_ne!((first.path(), first.process_id()), (second.path(), second.process_id()));
+        let (path, process) = (first.path().to_owned(), first.process_id());
         drop(first);
         let again =
             StateDir::lock_first_free(&scratch, "app").expect("the first state directory should be locked again");
-        assert_eq!((again.path(), again.process()), (&*path, process));
+        assert_eq!((again.path(), again.process_id()), (&*path, process));
     }
 }

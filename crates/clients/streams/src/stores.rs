@@ -5,17 +5,17 @@
 //! therefore reflects some earlier commit, and only later changelog records have to be replayed.
 //!
 //! [`StateStore`] methods return no errors, because operators could not handle them. Disk errors are recorded in this
-//! module instead. [`Stores::check`] runs before every commit, so no result computed from a failed read is published.
+//! module instead. [`Stores::check_disk_error`] runs before every commit, so no result computed from a failed read is published.
 
 mod disk;
 mod shared;
 
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
-use crate::memory::Memory;
+use crate::memory::MemoryBudget;
 use crate::task_id::TaskId;
 pub(crate) use disk::StateDatabase;
-use disk::{Disk, OpenStore};
+use disk::{DiskStores, OpenStore};
 use parking_lot::Mutex;
 use shared::SharedStore;
 use std::borrow::Cow;
@@ -37,7 +37,7 @@ pub(crate) struct Stores {
 }
 
 enum StoreBackend {
-    Disk(Disk),
+    Disk(DiskStores),
     Memory(Mutex<BTreeMap<TaskStoreName, (Uuid, SharedStore<MemoryStore>)>>),
 }
 
@@ -47,14 +47,14 @@ impl Stores {
     }
 
     /// Opens or creates the stores in a directory.
-    pub(crate) fn on_disk(dir: &Path, memory: Memory) -> Result<Stores, Error> {
+    pub(crate) fn on_disk(dir: &Path, memory: MemoryBudget) -> Result<Stores, Error> {
         Ok(Stores::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
     }
 
     /// Returns the stores with the given name prefix in a shared database.
     pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> Stores {
         let disk_error = DiskErrorSlot::default();
-        Stores { backend: StoreBackend::Disk(Disk::new(files, prefix, &disk_error)), disk_error }
+        Stores { backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)), disk_error }
     }
 
     /// Opens a task's store. Existing rows are kept only if they came from the changelog with this topic ID and the
@@ -67,7 +67,7 @@ impl Stores {
         end: Offset,
     ) -> Result<Box<dyn StateStore>, Error> {
         match &self.backend {
-            StoreBackend::Disk(disk) => Ok(Box::new(disk.store(&format!("{task}/{store}"), changelog, &[end])?)),
+            StoreBackend::Disk(disk) => Ok(Box::new(disk.open_store(&format!("{task}/{store}"), changelog, &[end])?)),
             StoreBackend::Memory(stores) => {
                 let mut stores = stores.lock();
                 let (id, existing) = stores.entry((task, store.to_owned())).or_default();
@@ -84,7 +84,7 @@ impl Stores {
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.backend {
             StoreBackend::Disk(disk) => {
-                GlobalStoreBackend::Disk(disk.store(&format!("global/{store}"), topic, ends)?)
+                GlobalStoreBackend::Disk(disk.open_store(&format!("global/{store}"), topic, ends)?)
             }
             StoreBackend::Memory(_) => GlobalStoreBackend::Memory(SharedStore::default()),
         }))
@@ -98,9 +98,9 @@ impl Stores {
     }
 
     /// Returns the tasks that have local state, with the progress of each.
-    pub(crate) fn stored(&self) -> Result<TaskOffsetSums, Error> {
+    pub(crate) fn task_offset_sums(&self) -> Result<TaskOffsetSums, Error> {
         match &self.backend {
-            StoreBackend::Disk(disk) => disk.stored(),
+            StoreBackend::Disk(disk) => disk.task_offset_sums(),
             StoreBackend::Memory(stores) => {
                 let mut stored = TaskOffsetSums::new();
                 for ((task, _), (_, store)) in stores.lock().iter() {
@@ -112,9 +112,9 @@ impl Stores {
     }
 
     /// Returns a committed row of a running task.
-    pub(crate) fn read(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn read_committed_row(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
         match &self.backend {
-            StoreBackend::Disk(disk) => disk.read(&format!("{task}/{store}"), key),
+            StoreBackend::Disk(disk) => disk.read_committed_row(&format!("{task}/{store}"), key),
             StoreBackend::Memory(stores) => {
                 let existing = stores.lock().get(&(task, store.to_owned())).map(|(_, store)| store.clone());
                 existing.and_then(|store| store.get(key).map(Cow::into_owned))
@@ -124,7 +124,7 @@ impl Stores {
 
     /// Returns the first disk error that occurred, if any. Values read from the stores after such an error may be
     /// wrong.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check_disk_error(&self) -> Result<(), Error> {
         self.disk_error.get().map_or(Ok(()), |reason| Err(Error::State(reason.clone())))
     }
 }

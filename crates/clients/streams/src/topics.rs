@@ -25,7 +25,7 @@ pub(crate) async fn ensure_topics(
         let found = known.topics.get(&*topic.name);
         let (id, partitions) = match found {
             Some(found) => (found.id, found.partitions.len()),
-            None => create(admin, topic, options).await?,
+            None => create_internal_topic(admin, topic, options).await?,
         };
         if i32::try_from(partitions) != Ok(topic.partitions) {
             return Err(Error::Invalid(format!(
@@ -39,7 +39,11 @@ pub(crate) async fn ensure_topics(
     Ok(ids)
 }
 
-async fn create(admin: &Admin, topic: &InternalTopic, options: &StreamsOptions) -> Result<(Uuid, usize), Error> {
+async fn create_internal_topic(
+    admin: &Admin,
+    topic: &InternalTopic,
+    options: &StreamsOptions,
+) -> Result<(Uuid, usize), Error> {
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: Some(topic.partitions),

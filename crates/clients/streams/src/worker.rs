@@ -83,12 +83,13 @@ pub(crate) struct AppShared {
 impl AppShared {
     /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
-        let (isolation, max_bytes) = (self.options.isolation(), self.options.memory().fetch_bytes());
+        let (isolation, max_bytes) = (self.options.isolation(), self.options.memory_budget().fetch_bytes());
         ConsumerOptions { isolation, max_bytes, ..ConsumerOptions::default() }
     }
 
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
-        let subscription = SubscriptionInfo { process: self.state_dir.process(), stored: self.stores.stored()? };
+        let subscription =
+            SubscriptionInfo { process: self.state_dir.process_id(), stored: self.stores.task_offset_sums()? };
         Ok(Box::new(TaskAssignor::new(
             &self.resolved_topology,
             self.topology.topics(),
@@ -99,13 +100,13 @@ impl AppShared {
 
     /// Returns a thread's ID in the group, which is also its transactional ID.
     fn thread_id(&self, number: usize) -> String {
-        format!("{}-{}-{number}", self.application, self.state_dir.process())
+        format!("{}-{}-{number}", self.application, self.state_dir.process_id())
     }
 }
 
 /// A thread's active tasks. Tasks are boxed to save memory, because each `BTreeMap` node reserves space for several
 /// values even if it holds only one.
-pub(crate) type Tasks = BTreeMap<TaskId, Box<ActiveTask>>;
+pub(crate) type ActiveTasks = BTreeMap<TaskId, Box<ActiveTask>>;
 
 /// The reason why a thread stopped processing.
 enum ExitReason {
@@ -123,7 +124,7 @@ pub(crate) struct Worker {
     consumer: Consumer,
     producer: Producer,
     globals: GlobalStores,
-    tasks: Tasks,
+    tasks: ActiveTasks,
     standbys: StandbyTasks,
     /// Whether a transaction is open.
     is_open: bool,
@@ -131,11 +132,11 @@ pub(crate) struct Worker {
     is_producer_broken: bool,
     /// The dead-letter topics known to exist.
     dead_letter_topics: BTreeSet<String>,
-    failures: FailureTracker,
+    failure_tracker: FailureTracker,
     paused_rx: watch::Receiver<bool>,
-    committed_at: Option<Instant>,
-    purged_at: Instant,
-    flushed_at: Instant,
+    last_committed_at: Option<Instant>,
+    repartition_purged_at: Instant,
+    stores_flushed_at: Instant,
 }
 
 impl Worker {
@@ -161,11 +162,11 @@ impl Worker {
             is_open: false,
             is_producer_broken: false,
             dead_letter_topics: BTreeSet::new(),
-            failures: FailureTracker::new(&shared.options.failed),
+            failure_tracker: FailureTracker::new(&shared.options.failed),
             paused_rx: shared.paused_rx.clone(),
-            committed_at: None,
-            purged_at: Instant::now(),
-            flushed_at: Instant::now(),
+            last_committed_at: None,
+            repartition_purged_at: Instant::now(),
+            stores_flushed_at: Instant::now(),
             shared,
             thread_index,
             client,
@@ -178,7 +179,7 @@ impl Worker {
             match self.join_and_process(&mut stop).await {
                 Ok(ExitReason::Rebalance) => {}
                 Ok(ExitReason::Stopped) => return Box::pin(self.membership.leave()).await,
-                Err(error) if self.failures.can_recover_from(&error) => {
+                Err(error) if self.failure_tracker.can_recover_from(&error) => {
                     tracing::warn!(%error, "thread {} is resuming from its last commit", self.thread_index);
                     self.drop_tasks();
                     self.membership.recover_if_fenced(&error);
@@ -226,8 +227,8 @@ impl Worker {
             Box::pin(self.renew_producer()).await?;
         }
         let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(ExitReason::Stopped) };
-        Box::pin(self.open(&share)).await?;
-        if !Box::pin(self.restore(stop)).await? {
+        Box::pin(self.open_assigned_tasks(&share)).await?;
+        if !Box::pin(self.restore_stores(stop)).await? {
             self.drop_tasks();
             return Ok(if *stop.borrow() { ExitReason::Stopped } else { ExitReason::Rebalance });
         }
@@ -261,7 +262,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
-                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.queue(polled?)?,
+                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.enqueue_polled_records(polled?)?,
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
                     self.standbys.apply_records(&self.shared, polled?)?;
                 }
@@ -276,19 +277,19 @@ impl Worker {
 
     /// Returns when to check the tasks again if no record arrives.
     fn next_wakeup(&self) -> Instant {
-        let is_busy =
-            self.shared.topology.has_wall_clock_punctuation() || self.tasks.values().any(|task| task.is_busy());
+        let is_busy = self.shared.topology.has_wall_clock_punctuation()
+            || self.tasks.values().any(|task| task.has_pending_work());
         if is_busy { Instant::now() + WALL_CLOCK_INTERVAL } else { self.membership.next_heartbeat_at() }
     }
 
     fn flush_stores_if_due(&mut self) {
-        if self.flushed_at.elapsed() >= STORE_FLUSH_INTERVAL {
-            self.flushed_at = Instant::now();
+        if self.stores_flushed_at.elapsed() >= STORE_FLUSH_INTERVAL {
+            self.stores_flushed_at = Instant::now();
             self.shared.stores.flush();
         }
     }
 
-    fn queue(&mut self, polled: Vec<PartitionRecords>) -> Result<(), Error> {
+    fn enqueue_polled_records(&mut self, polled: Vec<PartitionRecords>) -> Result<(), Error> {
         let layout = &self.shared.resolved_topology;
         for records in polled {
             let topic = layout.topic_indexes[&records.topic];
@@ -328,21 +329,23 @@ impl Worker {
         let now = time::now();
         let globals = &self.globals;
         let dropped = task.task.dropped_records();
-        let (limit, skipped) =
-            (RECORDS_PER_TIME_SLICE.min(self.failures.remaining_before_commit()), &self.failures.skipped);
+        let (limit, skipped) = (
+            RECORDS_PER_TIME_SLICE.min(self.failure_tracker.remaining_before_commit()),
+            &self.failure_tracker.records_to_skip,
+        );
         let outcome =
-            self.failures.catch_panic(id, || task.process(&self.shared.topology, globals, now, limit, skipped));
-        self.failures.record_outcome(&outcome, task.last_processed);
+            self.failure_tracker.catch_panic(id, || task.process(&self.shared.topology, globals, now, limit, skipped));
+        self.failure_tracker.record_outcome(&outcome, task.last_processed);
         let count = outcome?;
         let written = task.task.output().records().len();
-        let advanced = task.task.advance_wall_clock(globals, now).map_err(|error| task.failed(error));
-        self.failures.has_clock_results |= advanced.is_err() || task.task.output().records().len() > written;
+        let advanced = task.task.advance_wall_clock(globals, now).map_err(|error| task.task_error(error));
+        self.failure_tracker.has_clock_results |= advanced.is_err() || task.task.output().records().len() > written;
         advanced?;
         self.shared.counters.processed.add(count as u64);
         self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
         match task.task.cached_change_count() > self.shared.options.cache_entries_max {
-            true => self.flush(id).await?,
-            false => self.send(id).await?,
+            true => self.flush_task(id).await?,
+            false => self.send_task_output(id).await?,
         }
         Ok(count)
     }
@@ -363,7 +366,7 @@ impl Worker {
     /// topic, it would buffer its other topics without bound.
     fn pause_full_inputs(&mut self) {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
-        let bytes_max = self.shared.options.memory().input_buffer_bytes() / inputs.max(1);
+        let bytes_max = self.shared.options.memory_budget().input_buffer_bytes() / inputs.max(1);
         for task in self.tasks.values_mut() {
             let (partition, is_blocked) = (task.id.partition, !task.is_processable());
             for input in &mut task.inputs {

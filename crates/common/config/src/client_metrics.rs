@@ -1,13 +1,13 @@
 //! Configs of a client metrics subscription (KIP-714), one row per config, as defined in Kafka 4.4.
 
-use crate::row::{ConfigSupport, ConfigType, Row, Update};
+use crate::row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 
 /// All client metrics configs, sorted by name.
 #[rustfmt::skip] // one config per line
-pub const ROWS: &[Row] = &[
-    Row { name: "interval.ms", config_type: ConfigType::Int, default: Some("300000"), valid_values: "[100,...,3600000]", update: Update::ClusterWide, support: ConfigSupport::Implemented },
-    Row { name: "match", config_type: ConfigType::List, default: Some(""), valid_values: "", update: Update::ClusterWide, support: ConfigSupport::Implemented },
-    Row { name: "metrics", config_type: ConfigType::List, default: Some(""), valid_values: "", update: Update::ClusterWide, support: ConfigSupport::Implemented },
+pub const CLIENT_METRICS_CONFIG_DEFS: &[ConfigDef] = &[
+    ConfigDef { name: "interval.ms", config_type: ConfigType::Int, default: Some("300000"), valid_values: "[100,...,3600000]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "match", config_type: ConfigType::List, default: Some(""), valid_values: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
+    ConfigDef { name: "metrics", config_type: ConfigType::List, default: Some(""), valid_values: "", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
 ];
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Builds DescribeConfigs responses: effective values with their sources and synonyms (KIP-226).
 
 use crate::listener_configs::prefixed_config_def;
-use crate::row::{ConfigType, Row, Update};
+use crate::row::{ConfigDef, ConfigType, DynamicUpdateMode};
 use crate::synonyms::node_synonyms;
 use crate::values::to_topic_config_unit;
 use crate::{client_metrics_rows, group_rows, node_row, node_rows, topic_rows};
@@ -78,18 +78,18 @@ impl ConfigOverrides<'_> {
         layers.iter().find_map(|layer| layer.get(name)).map(String::as_str)
     }
 
-    fn layers(&self, name: &'static str) -> Vec<(ConfigSource, Option<String>)> {
+    fn values_by_source(&self, name: &'static str) -> Vec<(ConfigSource, Option<String>)> {
         let layers = [
             (ConfigSource::DynamicBroker, self.broker),
             (ConfigSource::DynamicDefaultBroker, self.default_broker),
             (ConfigSource::StaticBroker, self.file),
         ];
         let set = layers.into_iter().filter_map(|(source, layer)| Some((source, Some(layer.get(name)?.clone()))));
-        set.chain(default_layer(name)).collect()
+        set.chain(default_source_and_value(name)).collect()
     }
 }
 
-fn default_layer(name: &str) -> Option<(ConfigSource, Option<String>)> {
+fn default_source_and_value(name: &str) -> Option<(ConfigSource, Option<String>)> {
     let default = node_row(name)?.default?;
     Some((ConfigSource::Default, Some(default.to_owned())))
 }
@@ -100,7 +100,11 @@ pub fn describe_topic(overrides: &BTreeMap<String, String>, node: ConfigOverride
     topic_rows().iter().map(|row| topic_entry(row, overrides, node)).collect()
 }
 
-fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> ConfigEntry {
+fn topic_entry(
+    row: &'static ConfigDef,
+    overrides: &BTreeMap<String, String>,
+    node: ConfigOverrides<'_>,
+) -> ConfigEntry {
     let mut synonyms = Vec::new();
     if let Some(value) = overrides.get(row.name) {
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
@@ -110,7 +114,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Co
     // `log.retention.hours`, is not listed but can still be the effective value, so keep it in `hidden`.
     let mut hidden = None;
     for name in first.into_iter().chain(fallbacks) {
-        for (source, value) in node.layers(name) {
+        for (source, value) in node.values_by_source(name) {
             if source == ConfigSource::Default && Some(name) != first {
                 hidden = hidden.or_else(|| value.as_deref().map(|value| to_topic_config_unit(name, value)));
             } else {
@@ -125,7 +129,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Co
         None => (hidden.or_else(|| row.default.map(str::to_owned)), ConfigSource::Default),
     };
     let value = value.or_else(|| Some(String::new()).filter(|_| row.config_type == ConfigType::List));
-    let mut entry = entry(row, value, source, synonyms);
+    let mut entry = build_config_entry(row, value, source, synonyms);
     entry.read_only = false;
     entry
 }
@@ -133,19 +137,19 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Co
 /// Describes all configs of a broker.
 #[must_use]
 pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
-    let throttles = crate::dynamic::ROWS.iter().filter(|row| node.get(row.name).is_some());
+    let throttles = crate::dynamic::DYNAMIC_ONLY_CONFIG_DEFS.iter().filter(|row| node.get(row.name).is_some());
     node_rows()
         .iter()
         .chain(throttles)
         .map(|row| {
-            let layers = node.layers(row.name);
+            let layers = node.values_by_source(row.name);
             let synonyms = layers.into_iter().map(|(source, value)| Synonym { name: row.name.into(), value, source });
             let synonyms: Vec<_> = synonyms.collect();
             let (value, source) = match synonyms.first() {
                 Some(first) => (first.value.clone(), first.source),
                 None => (None, ConfigSource::Default),
             };
-            entry(row, value, source, synonyms)
+            build_config_entry(row, value, source, synonyms)
         })
         .chain(describe_listener_configs(node.broker))
         .collect()
@@ -156,7 +160,7 @@ fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<It
     set.iter().filter_map(|(name, value)| {
         let (row, source) = (prefixed_config_def(name)?, ConfigSource::DynamicBroker);
         let synonym = Synonym { name: Cow::Owned(name.clone()), value: Some(value.clone()), source };
-        let entry = entry(row, Some(value.clone()), source, vec![synonym]);
+        let entry = build_config_entry(row, Some(value.clone()), source, vec![synonym]);
         Some(ConfigEntry { name: Cow::Owned(name.clone()), read_only: false, ..entry })
     })
 }
@@ -165,7 +169,7 @@ fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<It
 /// broker config.
 #[must_use]
 pub fn describe_group(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
-    let described = |row: &'static Row| {
+    let described = |row: &'static ConfigDef| {
         let overridden = overrides.get(row.name).map(|value| Synonym {
             name: row.name.into(),
             value: Some(value.clone()),
@@ -173,15 +177,15 @@ pub fn describe_group(overrides: &BTreeMap<String, String>, node: ConfigOverride
         });
         let synonyms: Vec<Synonym> = overridden.into_iter().chain(group_synonyms(row, node)).collect();
         let (value, source) = (synonyms[0].value.clone(), synonyms[0].source);
-        ConfigEntry { read_only: false, ..entry(row, value, source, synonyms) }
+        ConfigEntry { read_only: false, ..build_config_entry(row, value, source, synonyms) }
     };
     group_rows().iter().map(described).collect()
 }
 
 /// Returns the values that a group inherits for a config, in order of precedence. The last one is the default.
-fn group_synonyms(row: &'static Row, node: ConfigOverrides<'_>) -> impl Iterator<Item = Synonym> {
+fn group_synonyms(row: &'static ConfigDef, node: ConfigOverrides<'_>) -> impl Iterator<Item = Synonym> {
     let behind = node_rows().iter().find(|node| is_group_synonym(node.name, row.name));
-    let mut layers = behind.map_or_else(Vec::new, |behind| node.layers(behind.name));
+    let mut layers = behind.map_or_else(Vec::new, |behind| node.values_by_source(behind.name));
     if layers.last().is_none_or(|(source, _)| *source != ConfigSource::Default) {
         layers.push((ConfigSource::Default, None));
     }
@@ -197,9 +201,9 @@ fn group_synonyms(row: &'static Row, node: ConfigOverrides<'_>) -> impl Iterator
 /// Describes all configs of a client metrics subscription. They have no synonyms.
 #[must_use]
 pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
-    let described = |row: &'static Row| match set.get(row.name) {
-        Some(value) => entry(row, Some(value.clone()), ConfigSource::ClientMetrics, Vec::new()),
-        None => entry(row, row.default.map(str::to_owned), ConfigSource::Default, Vec::new()),
+    let described = |row: &'static ConfigDef| match set.get(row.name) {
+        Some(value) => build_config_entry(row, Some(value.clone()), ConfigSource::ClientMetrics, Vec::new()),
+        None => build_config_entry(row, row.default.map(str::to_owned), ConfigSource::Default, Vec::new()),
     };
     client_metrics_rows().iter().map(described).collect()
 }
@@ -212,7 +216,12 @@ fn is_group_synonym(of_broker: &str, config: &str) -> bool {
     }
 }
 
-fn entry(row: &'static Row, value: Option<String>, source: ConfigSource, mut synonyms: Vec<Synonym>) -> ConfigEntry {
+fn build_config_entry(
+    row: &'static ConfigDef,
+    value: Option<String>,
+    source: ConfigSource,
+    mut synonyms: Vec<Synonym>,
+) -> ConfigEntry {
     let is_sensitive = row.config_type == ConfigType::Password;
     if is_sensitive {
         synonyms.iter_mut().for_each(|synonym| synonym.value = None);
@@ -220,7 +229,7 @@ fn entry(row: &'static Row, value: Option<String>, source: ConfigSource, mut syn
     ConfigEntry {
         name: row.name.into(),
         value: value.filter(|_| !is_sensitive),
-        read_only: row.update == Update::ReadOnly,
+        read_only: row.update == DynamicUpdateMode::ReadOnly,
         source,
         is_sensitive,
         synonyms,

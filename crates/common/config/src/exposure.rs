@@ -3,7 +3,7 @@
 
 use crate::listener_configs::{ListenerConfigs, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol};
-use crate::values::Values;
+use crate::values::RawConfigValues;
 use std::net::IpAddr;
 
 /// The config that allows unauthenticated listeners on non-loopback addresses.
@@ -12,8 +12,8 @@ const INSECURE_LISTENERS_CONFIG: &str = "thalweg.insecure.listeners";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// Rejects unauthenticated listeners that other machines can reach, unless [`INSECURE_LISTENERS_CONFIG`] is set.
-pub(crate) fn check(
-    values: &Values<'_>,
+pub(crate) fn check_insecure_listeners(
+    values: &RawConfigValues<'_>,
     listeners: &[Listener],
     of_listeners: &ListenerConfigs,
     errors: &mut Vec<String>,
@@ -21,7 +21,7 @@ pub(crate) fn check(
     if values.get_bool(INSECURE_LISTENERS_CONFIG) {
         return;
     }
-    for Listener { name, bind: Endpoint { host, port }, protocol, .. } in listeners {
+    for Listener { name, bind_endpoint: Endpoint { host, port }, protocol, .. } in listeners {
         let requires_client_cert = || {
             let setting = of_listeners.get(&lookup_key(name, CLIENT_AUTH)).map(String::as_str);
             setting.or_else(|| values.get_or_default(CLIENT_AUTH)) == Some("required")
@@ -60,7 +60,7 @@ fn is_loopback(host: &str) -> bool {
 mod tests {
     use crate::{NodeConfig, Properties};
 
-    fn errors(lines: &str) -> Vec<String> {
+    fn config_errors(lines: &str) -> Vec<String> {
         let standalone = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\n";
         NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{lines}"))).err().unwrap_or_default()
     }
@@ -70,28 +70,28 @@ mod tests {
         let open =
             ["PLAINTEXT://:9092", "PLAINTEXT://10.0.0.1:9092", "PLAINTEXT://[::]:1", "PLAINTEXT://one.example:1"];
         for listener in open {
-            let rejected = errors(&format!("listeners={listener}"));
+            let rejected = config_errors(&format!("listeners={listener}"));
             assert_eq!(rejected.len(), 1, "{listener}: {rejected:?}");
             assert!(rejected[0].contains("set thalweg.insecure.listeners=true"), "{rejected:?}");
-            assert_eq!(errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
+            assert_eq!(config_errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
         }
         // A config without `listeners` is also rejected, because Kafka's default listener binds to all addresses.
-        assert_eq!(errors("").len(), 1);
+        assert_eq!(config_errors("").len(), 1);
         for setting in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
-            assert_eq!(errors(&format!("listeners={setting}")), [""; 0], "{setting}");
+            assert_eq!(config_errors(&format!("listeners={setting}")), [""; 0], "{setting}");
         }
     }
 
     #[test]
     fn sasl_and_mtls_listeners_are_allowed_on_non_loopback_addresses() {
-        assert_eq!(errors("listeners=SASL_SSL://:9092"), [""; 0]);
-        assert_eq!(errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
-        let rejected = errors("listeners=SSL://:9092");
+        assert_eq!(config_errors("listeners=SASL_SSL://:9092"), [""; 0]);
+        assert_eq!(config_errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
+        let rejected = config_errors("listeners=SSL://:9092");
         assert!(rejected.len() == 1 && rejected[0].contains("ssl.client.auth=required"), "{rejected:?}");
-        assert_eq!(errors("listeners=SSL://:9092\nssl.client.auth=required"), [""; 0]);
-        assert_eq!(errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"), [""; 0]);
+        assert_eq!(config_errors("listeners=SSL://:9092\nssl.client.auth=required"), [""; 0]);
+        assert_eq!(config_errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"), [""; 0]);
         let weaker = "listeners=SSL://:9092\nssl.client.auth=required\nlistener.name.ssl.ssl.client.auth=requested";
-        assert_eq!(errors(weaker).len(), 1);
+        assert_eq!(config_errors(weaker).len(), 1);
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
         let setting = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
                    controller.quorum.voters=1@a:2\nthalweg.metrics.listen=";
         for (metrics, count) in [("127.0.0.1:3", 1), ("[::1]:3", 1), ("", 1), ("0.0.0.0:3", 2), (":3", 2)] {
-            let rejected = errors(&format!("{setting}{metrics}"));
+            let rejected = config_errors(&format!("{setting}{metrics}"));
             assert_eq!(rejected.len(), count, "{metrics}: {rejected:?}");
             assert!(rejected[0].contains("listener CONTROLLER"), "{rejected:?}");
         }

@@ -2,7 +2,7 @@
 //! its configured minimum and maximum, and the session timeout must be longer than the heartbeat interval.
 
 /// Checks the configs of all group types. `number` returns a config's effective value if it is numeric.
-pub(crate) fn check(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<String>) {
+pub(crate) fn check_group_config_bounds(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<String>) {
     let mut require = |low: &str, high: &str, strictly: bool| {
         let Some((is, at_most)) = number(low).zip(number(high)) else { return };
         if is > at_most || (strictly && is == at_most) {
@@ -10,7 +10,7 @@ pub(crate) fn check(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<Strin
             errors.push(format!("{low} is {is}: it must be {relation} {high}, which is {at_most}"));
         }
     };
-    for row in crate::node::ROWS {
+    for row in crate::node::NODE_CONFIG_DEFS {
         let Some((kind, suffix)) = row.name.strip_prefix("group.").and_then(|rest| rest.split_once(".min.")) else {
             continue;
         };

@@ -36,7 +36,7 @@ pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;
 pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
-pub use row::{ConfigSupport, ConfigType, Row, Update};
+pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{CompressionType, Durability, RemoteLogConfig, TopicConfig, validate_topic};
@@ -46,19 +46,19 @@ pub use values::ProcessRoles;
 
 /// Returns the definition of a node config.
 #[must_use]
-pub fn node_row(name: &str) -> Option<&'static Row> {
-    node::ROWS.binary_search_by_key(&name, |row| row.name).ok().map(|at| &node::ROWS[at])
+pub fn node_row(name: &str) -> Option<&'static ConfigDef> {
+    node::NODE_CONFIG_DEFS.binary_search_by_key(&name, |row| row.name).ok().map(|at| &node::NODE_CONFIG_DEFS[at])
 }
 
 /// Returns the definition of a broker config, including dynamic-only ones.
 #[must_use]
-pub fn broker_row(name: &str) -> Option<&'static Row> {
-    node_row(name).or_else(|| dynamic::ROWS.iter().find(|row| row.name == name))
+pub fn broker_row(name: &str) -> Option<&'static ConfigDef> {
+    node_row(name).or_else(|| dynamic::DYNAMIC_ONLY_CONFIG_DEFS.iter().find(|row| row.name == name))
 }
 
 /// Returns the definition of a broker config whose name may have a listener prefix.
 #[must_use]
-pub fn broker_config_def(name: &str) -> Option<&'static Row> {
+pub fn broker_config_def(name: &str) -> Option<&'static ConfigDef> {
     broker_row(name).or_else(|| listener_configs::prefixed_config_def(name))
 }
 
@@ -76,44 +76,44 @@ pub fn is_ssl_store_config(name: &str) -> bool {
 
 /// Returns the definition of a topic config.
 #[must_use]
-pub fn topic_row(name: &str) -> Option<&'static Row> {
-    topic::ROWS.iter().find(|row| row.name == name)
+pub fn topic_row(name: &str) -> Option<&'static ConfigDef> {
+    topic::TOPIC_CONFIG_DEFS.iter().find(|row| row.name == name)
 }
 
 /// Returns the definition of a group config.
 #[must_use]
-pub fn group_row(name: &str) -> Option<&'static Row> {
-    group::ROWS.iter().find(|row| row.name == name)
+pub fn group_row(name: &str) -> Option<&'static ConfigDef> {
+    group::GROUP_CONFIG_DEFS.iter().find(|row| row.name == name)
 }
 
 /// Returns all topic configs, sorted by name.
 #[must_use]
-pub fn topic_rows() -> &'static [Row] {
-    topic::ROWS
+pub fn topic_rows() -> &'static [ConfigDef] {
+    topic::TOPIC_CONFIG_DEFS
 }
 
 /// Returns all group configs, sorted by name.
 #[must_use]
-pub fn group_rows() -> &'static [Row] {
-    group::ROWS
+pub fn group_rows() -> &'static [ConfigDef] {
+    group::GROUP_CONFIG_DEFS
 }
 
 /// Returns the definition of a client metrics subscription config.
 #[must_use]
-pub fn client_metrics_row(name: &str) -> Option<&'static Row> {
-    client_metrics::ROWS.iter().find(|row| row.name == name)
+pub fn client_metrics_row(name: &str) -> Option<&'static ConfigDef> {
+    client_metrics::CLIENT_METRICS_CONFIG_DEFS.iter().find(|row| row.name == name)
 }
 
 /// Returns all client metrics subscription configs, sorted by name.
 #[must_use]
-pub fn client_metrics_rows() -> &'static [Row] {
-    client_metrics::ROWS
+pub fn client_metrics_rows() -> &'static [ConfigDef] {
+    client_metrics::CLIENT_METRICS_CONFIG_DEFS
 }
 
 /// Returns all node configs, sorted by name.
 #[must_use]
-pub fn node_rows() -> &'static [Row] {
-    node::ROWS
+pub fn node_rows() -> &'static [ConfigDef] {
+    node::NODE_CONFIG_DEFS
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use crate::list::list_items;
 use crate::listeners::Listener;
 use crate::node_row;
 use crate::properties::Properties;
-use crate::row::{ConfigSupport, ConfigType, Row};
-use crate::values::Values;
+use crate::row::{ConfigDef, ConfigSupport, ConfigType};
+use crate::values::RawConfigValues;
 use std::collections::BTreeMap;
 use types::ConfigError;
 
-const PREFIX: &str = "listener.name.";
+const LISTENER_CONFIG_PREFIX: &str = "listener.name.";
 
 /// Per-listener configs, keyed by their lowercase prefix and name.
 pub(crate) type ListenerConfigs = BTreeMap<String, String>;
@@ -21,15 +21,15 @@ pub(crate) type ListenerConfigs = BTreeMap<String, String>;
 /// Returns whether `key` has the listener prefix.
 #[must_use]
 pub fn has_prefix(key: &str) -> bool {
-    key.starts_with(PREFIX)
+    key.starts_with(LISTENER_CONFIG_PREFIX)
 }
 
 /// Reads the per-listener configs. They may also refer to the controller listener on a broker-only node, which connects
 /// to that listener but does not bind it.
-pub(crate) fn read(
+pub(crate) fn parse_listener_configs(
     properties: &Properties,
     listeners: &[Listener],
-    values: &Values<'_>,
+    values: &RawConfigValues<'_>,
     errors: &mut Vec<String>,
 ) -> ListenerConfigs {
     let controllers = list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
@@ -40,7 +40,7 @@ pub(crate) fn read(
     names.sort_by_key(|name| std::cmp::Reverse(name.len()));
     let mut configs = BTreeMap::new();
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
-        match check(key, value, &names) {
+        match validate_listener_config(key, value, &names) {
             Ok(key) => drop(configs.insert(key, value.trim().to_owned())),
             Err(reason) => errors.push(reason.into()),
         }
@@ -54,8 +54,8 @@ fn supports_listener_prefix(name: &str) -> bool {
 }
 
 /// Returns the definition of a listener-prefixed config, for any listener name.
-pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static Row> {
-    let rest = key.strip_prefix(PREFIX)?;
+pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static ConfigDef> {
+    let rest = key.strip_prefix(LISTENER_CONFIG_PREFIX)?;
     rest.match_indices('.')
         .map(|(at, _)| &rest[at + 1..])
         .find(|name| supports_listener_prefix(name))
@@ -68,12 +68,12 @@ pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static Row> {
 ///
 /// Fails if the listener does not exist, the config has no effect per listener, or the value is invalid.
 pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<(), ConfigError> {
-    check(key, value, listeners).map(drop)
+    validate_listener_config(key, value, listeners).map(drop)
 }
 
 /// Validates a listener-prefixed config and returns its lookup key.
-fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
-    let rest = &key[PREFIX.len()..];
+fn validate_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
+    let rest = &key[LISTENER_CONFIG_PREFIX.len()..];
     let after = |listener: &String| {
         let (name, config) = rest.split_at_checked(listener.len())?;
         name.eq_ignore_ascii_case(listener).then(|| config.strip_prefix('.'))?
@@ -91,11 +91,11 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
         )
         .into());
     };
-    row.check(value)?;
+    row.validate_value(value)?;
     if row.support == ConfigSupport::UnsafeToIgnore {
         check_security_config(key, row, value)?;
     }
-    Ok(lookup_key(&key[PREFIX.len()..key.len() - name.len() - 1], name))
+    Ok(lookup_key(&key[LISTENER_CONFIG_PREFIX.len()..key.len() - name.len() - 1], name))
 }
 
 /// Returns the lookup key of a config under `prefix`, which is a listener name and optionally a mechanism name.
@@ -104,7 +104,7 @@ pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
 }
 
 /// Rejects a security setting that this node does not implement.
-pub(crate) fn check_security_config(key: &str, row: &Row, value: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> Result<(), ConfigError> {
     let value = value.trim();
     let is_kafkas = value.starts_with("org.apache.kafka.");
     let is_known =

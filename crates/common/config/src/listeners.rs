@@ -3,7 +3,7 @@
 //! Listener configurations that Kafka rejects at startup are rejected here too, with all errors reported together.
 
 use crate::list::list_items;
-use crate::values::{ProcessRoles, Values};
+use crate::values::{ProcessRoles, RawConfigValues};
 use std::net::IpAddr;
 use types::ConfigError;
 
@@ -81,7 +81,7 @@ pub struct Listener {
     /// The listener name, in upper case.
     pub name: String,
     /// The bind address.
-    pub bind: Endpoint,
+    pub bind_endpoint: Endpoint,
     /// The address advertised to clients.
     pub advertised: Endpoint,
     /// The security protocol.
@@ -91,7 +91,7 @@ pub struct Listener {
 }
 
 /// Parses `NAME://host:port` and converts the name to upper case.
-fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
+fn parse_endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     let invalid = || format!("invalid listener `{text}`: expected NAME://HOST:PORT");
     let (name, address) = text.split_once("://").ok_or_else(invalid)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
@@ -100,15 +100,19 @@ fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     Ok((name.to_ascii_uppercase(), Endpoint { host: host.to_owned(), port }))
 }
 
-fn endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
-    let parsed = list_items(list).map(endpoint);
+fn parse_endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
+    let parsed = list_items(list).map(parse_endpoint);
     parsed.filter_map(|parsed| parsed.map_err(|reason| errors.push(reason.into())).ok()).collect()
 }
 
 /// Parses all listeners in configured order. Problems that prevent startup are added to `errors`.
-pub(crate) fn listeners(values: &Values<'_>, roles: ProcessRoles, errors: &mut Vec<String>) -> Vec<Listener> {
-    let binds = endpoints(values.get_or_default("listeners").unwrap_or_default(), errors);
-    let advertised = endpoints(values.get_explicit("advertised.listeners").unwrap_or_default(), errors);
+pub(crate) fn parse_listeners(
+    values: &RawConfigValues<'_>,
+    roles: ProcessRoles,
+    errors: &mut Vec<String>,
+) -> Vec<Listener> {
+    let binds = parse_endpoints(values.get_or_default("listeners").unwrap_or_default(), errors);
+    let advertised = parse_endpoints(values.get_explicit("advertised.listeners").unwrap_or_default(), errors);
     let controllers: Vec<String> = list_items(values.get_explicit("controller.listener.names").unwrap_or_default())
         .map(str::to_ascii_uppercase)
         .collect();
@@ -131,21 +135,21 @@ pub(crate) fn listeners(values: &Values<'_>, roles: ProcessRoles, errors: &mut V
         ));
     }
     check_ports(&listeners, errors);
-    check_advertised(&listeners, &advertised, &controllers, errors);
+    check_advertised_listeners(&listeners, &advertised, &controllers, errors);
     if roles.broker && !advertised.is_empty() && advertised.iter().all(|(name, _)| controllers.contains(name)) {
         errors.push("advertised.listeners contains no client listener".into());
     }
     if roles.broker && !listeners.iter().any(|listener| !listener.is_controller) {
         errors.push("listeners contains no client listener".into());
     } else if roles.broker {
-        check_inter_broker(values, &listeners, &advertised, errors);
+        check_inter_broker_listener(values, &listeners, &advertised, errors);
     }
     listeners
 }
 
 /// Returns the security protocol for a listener name, on this node or another.
 pub(crate) fn security_protocol_for(
-    values: &Values<'_>,
+    values: &RawConfigValues<'_>,
     listener: &str,
     is_controller: bool,
 ) -> Option<SecurityProtocol> {
@@ -160,14 +164,14 @@ pub(crate) fn security_protocol_for(
 
 /// Builds the listeners with their security protocols.
 fn build_listeners(
-    values: &Values<'_>,
+    values: &RawConfigValues<'_>,
     binds: Vec<(String, Endpoint)>,
     advertised: &[(String, Endpoint)],
     controllers: &[String],
     errors: &mut Vec<String>,
 ) -> Vec<Listener> {
     let mut listeners: Vec<Listener> = Vec::new();
-    for (name, bind) in binds {
+    for (name, bind_endpoint) in binds {
         let is_controller = controllers.contains(&name);
         let Some(protocol) = security_protocol_for(values, &name, is_controller) else {
             errors.push(format!("listener {name} has no security protocol in listener.security.protocol.map"));
@@ -178,8 +182,8 @@ fn build_listeners(
         }
         let advertised_endpoint =
             advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
-        let advertised = advertised_endpoint.unwrap_or_else(|| bind.clone());
-        listeners.push(Listener { name, bind, advertised, protocol, is_controller });
+        let advertised = advertised_endpoint.unwrap_or_else(|| bind_endpoint.clone());
+        listeners.push(Listener { name, bind_endpoint, advertised, protocol, is_controller });
     }
     listeners
 }
@@ -198,11 +202,12 @@ fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mu
 /// Checks that no two listeners use the same port. Sharing a port is allowed only if one listener has an IPv4 address
 /// and the other an IPv6 address.
 fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
-    let family = |listener: &Listener| listener.bind.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
+    let family =
+        |listener: &Listener| listener.bind_endpoint.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     for (at, later) in listeners.iter().enumerate() {
-        let port = later.bind.port;
+        let port = later.bind_endpoint.port;
         let other_family = |earlier: &Listener| matches!((family(earlier), family(later)), (Some(first), Some(second)) if first != second);
-        for earlier in listeners[..at].iter().filter(|earlier| earlier.bind.port == port && port != 0) {
+        for earlier in listeners[..at].iter().filter(|earlier| earlier.bind_endpoint.port == port && port != 0) {
             if earlier.name != later.name && !other_family(earlier) {
                 let (first, second) = (&earlier.name, &later.name);
                 errors.push(format!(
@@ -215,7 +220,7 @@ fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
 
 /// Checks that each entry in `advertised.listeners` names a known listener, and that no client listener advertises the
 /// unroutable address 0.0.0.0.
-fn check_advertised(
+fn check_advertised_listeners(
     listeners: &[Listener],
     advertised: &[(String, Endpoint)],
     controllers: &[String],
@@ -237,8 +242,8 @@ fn check_advertised(
 }
 
 /// Checks that the configured inter-broker listener is an advertised listener.
-fn check_inter_broker(
-    values: &Values<'_>,
+fn check_inter_broker_listener(
+    values: &RawConfigValues<'_>,
     listeners: &[Listener],
     advertised: &[(String, Endpoint)],
     errors: &mut Vec<String>,

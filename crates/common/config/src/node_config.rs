@@ -2,11 +2,11 @@
 
 use crate::list::{has_empty_item, list_items};
 use crate::listener_configs::{self, ListenerConfigs, check_security_config, lookup_key};
-use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, security_protocol_for};
+use crate::listeners::{Endpoint, Listener, SecurityProtocol, parse_listeners, security_protocol_for};
 use crate::properties::Properties;
-use crate::row::{ConfigSupport, Row};
+use crate::row::{ConfigDef, ConfigSupport};
 use crate::tiered_storage::{self, TieredStorageConfig};
-use crate::values::{ProcessRoles, Values};
+use crate::values::{ProcessRoles, RawConfigValues};
 use crate::{exposure, group_bounds, node_row, node_rows, providers};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -66,7 +66,7 @@ pub struct NodeConfig {
     /// max.incremental.fetch.session.cache.slots.
     pub fetch_session_slots: usize,
     /// Whether `log.durability` is `fsync`.
-    pub fsync: bool,
+    pub is_fsync_enabled: bool,
     /// thalweg.disk.reserve.bytes.
     pub disk_reserve_bytes: i64,
     /// thalweg.metrics.listen.
@@ -115,9 +115,9 @@ impl NodeConfig {
                 set.insert(key.to_owned(), value.trim().to_owned());
             }
         }
-        let values = Values { set: &set };
-        let tiering = tiered_storage::read(properties, &mut errors);
-        match read(&values, properties) {
+        let values = RawConfigValues { set: &set };
+        let tiering = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
+        match parse_node_config(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
                 // The legacy `broker.id` mirrors `node.id`, so that both are reported.
                 set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
@@ -135,7 +135,7 @@ impl NodeConfig {
     /// Returns a config's value as text: the configured value, or else the default.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
-        Values { set: &self.set }.get_or_default(name)
+        RawConfigValues { set: &self.set }.get_or_default(name)
     }
 
     /// Returns the value of an integer config.
@@ -187,10 +187,11 @@ impl NodeConfig {
             }
         }
         let mut errors = Vec::new();
-        let values = Values { set: &config.set };
-        let listener_props = listener_configs::read(&listener_props, &self.listeners, &values, &mut errors);
+        let values = RawConfigValues { set: &config.set };
+        let listener_props =
+            listener_configs::parse_listener_configs(&listener_props, &self.listeners, &values, &mut errors);
         config.listener_configs.extend(listener_props);
-        exposure::check(&values, &self.listeners, &config.listener_configs, &mut errors);
+        exposure::check_insecure_listeners(&values, &self.listeners, &config.listener_configs, &mut errors);
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
@@ -239,7 +240,7 @@ impl NodeConfig {
         let is_controller = self.controller_listener().is_some_and(|name| name == listener);
         // The fallback is never needed for a configured listener, because a listener without a security protocol is
         // rejected at startup.
-        security_protocol_for(&Values { set: &self.set }, listener, is_controller)
+        security_protocol_for(&RawConfigValues { set: &self.set }, listener, is_controller)
             .unwrap_or(SecurityProtocol::Plaintext)
     }
 
@@ -252,7 +253,7 @@ impl NodeConfig {
 
 /// Returns the configs that DescribeConfigs lists for a broker.
 #[must_use]
-pub fn broker_rows() -> &'static [Row] {
+pub fn broker_rows() -> &'static [ConfigDef] {
     node_rows()
 }
 
@@ -267,7 +268,7 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
         }
         return;
     };
-    if let Err(reason) = row.check(value) {
+    if let Err(reason) = row.validate_value(value) {
         errors.push(reason.into());
     }
     match row.support {
@@ -280,15 +281,15 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
     }
 }
 
-fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {
+fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {
     let mut errors = Vec::new();
     let roles = parse_roles(values, &mut errors);
     let node_id = node_id(values, &mut errors);
-    let listeners = listeners(values, roles, &mut errors);
-    let listener_configs = listener_configs::read(properties, &listeners, values, &mut errors);
-    exposure::check(values, &listeners, &listener_configs, &mut errors);
+    let listeners = parse_listeners(values, roles, &mut errors);
+    let listener_configs = listener_configs::parse_listener_configs(properties, &listeners, values, &mut errors);
+    exposure::check_insecure_listeners(values, &listeners, &listener_configs, &mut errors);
     check_early_start_listeners(values, &listeners, &mut errors);
-    let quorum_voters = voters(values, &mut errors);
+    let quorum_voters = parse_quorum_voters(values, &mut errors);
     let is_standalone = roles.broker && roles.controller && values.has_no_quorum();
     if !is_standalone
         && values.get_explicit("controller.quorum.voters").is_none_or(|text| list_items(text).next().is_none())
@@ -304,7 +305,7 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
         errors.push("log.dirs contains an empty entry: remove it".into());
     }
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
-    group_bounds::check(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
+    group_bounds::check_group_config_bounds(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
     let (has_authorizer, reads_by_rack) =
         (has_authorizer(values, &mut errors), is_rack_aware_fetch(values, &mut errors));
     if !errors.is_empty() {
@@ -333,7 +334,7 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
         request_memory_bytes,
         fetch_bytes_max: size("fetch.max.bytes"),
         fetch_session_slots: size("max.incremental.fetch.session.cache.slots"),
-        fsync: values.get_or_default("log.durability") != Some("pagecache"),
+        is_fsync_enabled: values.get_or_default("log.durability") != Some("pagecache"),
         disk_reserve_bytes: values.get_i64("thalweg.disk.reserve.bytes"),
         metrics_listen: values.get_or_default("thalweg.metrics.listen").unwrap_or_default().to_owned(),
         threads: size("thalweg.threads"),
@@ -358,14 +359,14 @@ fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<u
 }
 
 /// Returns whether an authorizer is configured. Kafka's `StandardAuthorizer` is built in; no other class can be loaded.
-fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
-    const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+fn has_authorizer(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> bool {
+    const STANDARD_AUTHORIZER_CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     match values.get_explicit("authorizer.class.name") {
         None => false,
-        Some(STANDARD_AUTHORIZER) => true,
+        Some(STANDARD_AUTHORIZER_CLASS) => true,
         Some(other) => {
             errors.push(format!(
-                "authorizer.class.name is {other}, which this node cannot load: only {STANDARD_AUTHORIZER} is supported"
+                "authorizer.class.name is {other}, which this node cannot load: only {STANDARD_AUTHORIZER_CLASS} is supported"
             ));
             true
         }
@@ -373,22 +374,22 @@ fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
 }
 
 /// Returns whether consumers are directed to a replica in their own rack.
-fn is_rack_aware_fetch(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
-    const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-    const LEADER: &str = "org.apache.kafka.common.replica.LeaderSelector";
+fn is_rack_aware_fetch(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> bool {
+    const RACK_AWARE_SELECTOR_CLASS: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    const LEADER_SELECTOR_CLASS: &str = "org.apache.kafka.common.replica.LeaderSelector";
     match values.get_explicit("replica.selector.class") {
-        None | Some("" | LEADER) => false,
-        Some(RACK_AWARE_SELECTOR) => true,
+        None | Some("" | LEADER_SELECTOR_CLASS) => false,
+        Some(RACK_AWARE_SELECTOR_CLASS) => true,
         Some(other) => {
             errors.push(format!(
-                "replica.selector.class is {other}: only {RACK_AWARE_SELECTOR} and {LEADER} are supported"
+                "replica.selector.class is {other}: only {RACK_AWARE_SELECTOR_CLASS} and {LEADER_SELECTOR_CLASS} are supported"
             ));
             false
         }
     }
 }
 
-fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
+fn node_id(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> i32 {
     let (newer, older) = (values.get_explicit("node.id"), values.get_explicit("broker.id"));
     if let (Some(newer), Some(older)) = (newer, older)
         && newer != older
@@ -419,7 +420,7 @@ fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]
     }
 }
 
-fn parse_roles(values: &Values<'_>, errors: &mut Vec<String>) -> ProcessRoles {
+fn parse_roles(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> ProcessRoles {
     let named: Vec<_> = list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
     let roles = ProcessRoles { broker: named.contains(&"broker"), controller: named.contains(&"controller") };
     if named.is_empty() {
@@ -431,7 +432,7 @@ fn parse_roles(values: &Values<'_>, errors: &mut Vec<String>) -> ProcessRoles {
 }
 
 /// Checks that every listener in `early.start.listeners` exists.
-fn check_early_start_listeners(values: &Values<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
+fn check_early_start_listeners(values: &RawConfigValues<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
     let controllers = || list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
     for name in list_items(values.get_explicit("early.start.listeners").unwrap_or_default()) {
         let is_match = |known: &str| known.eq_ignore_ascii_case(name);
@@ -441,7 +442,7 @@ fn check_early_start_listeners(values: &Values<'_>, listeners: &[Listener], erro
     }
 }
 
-fn voters(values: &Values<'_>, errors: &mut Vec<String>) -> Vec<QuorumVoter> {
+fn parse_quorum_voters(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> Vec<QuorumVoter> {
     let mut voters = Vec::new();
     for word in list_items(values.get_explicit("controller.quorum.voters").unwrap_or_default()) {
         let parsed = word.split_once('@').and_then(|(id, address)| {

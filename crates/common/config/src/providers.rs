@@ -70,7 +70,9 @@ pub fn resolve_placeholders(
                     let unknown = || format!("provider `{name}` is not listed in {PROVIDERS_CONFIG}");
                     let found = providers.get(name).ok_or_else(unknown).and_then(|one| one.get(location, sources));
                     text.push_str(
-                        &found.map_err(|reason| error(key, format!("cannot resolve `${{{inner}}}`: {reason}")))?,
+                        &found.map_err(|reason| {
+                            provider_error(key, format!("cannot resolve `${{{inner}}}`: {reason}"))
+                        })?,
                     );
                 }
                 None => text.push_str(&rest[before.len()..rest.len() - after.len()]),
@@ -102,7 +104,7 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
                 "the value contains an unresolved placeholder. Placeholders work only in properties files, in the form \
                  ${{provider:[path:]key}} with a provider from {PROVIDERS_CONFIG}"
             );
-            return Err(error(key, reason));
+            return Err(provider_error(key, reason));
         }
         rest = after;
     }
@@ -121,7 +123,7 @@ fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, inner, after))
 }
 
-fn error(config: &str, reason: String) -> ProviderError {
+fn provider_error(config: &str, reason: String) -> ProviderError {
     ProviderError { config: config.to_owned(), reason }
 }
 
@@ -138,7 +140,7 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, 
             Some("EnvVarConfigProvider") => {
                 let (pattern, key) = setting("param.allowlist.pattern");
                 let allowlist = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
-                Provider::Env { allowlist: allowlist.map_err(|message| error(&key, message.to_string()))? }
+                Provider::Env { allowlist: allowlist.map_err(|message| provider_error(&key, message.to_string()))? }
             }
             Some("FileConfigProvider") => Provider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
             Some("DirectoryConfigProvider") => {
@@ -149,13 +151,13 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, 
                     "must be {PROVIDER_JAVA_PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. Other \
                      providers are Java plugins, which Thalweg cannot load"
                 );
-                return Err(error(&class_key, reason));
+                return Err(provider_error(&class_key, reason));
             }
         };
         providers.insert(name, provider);
     }
     match properties.iter().find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key)) {
-        Some((key, _)) => Err(error(key, format!("not a setting of any provider in {PROVIDERS_CONFIG}"))),
+        Some((key, _)) => Err(provider_error(key, format!("not a setting of any provider in {PROVIDERS_CONFIG}"))),
         None => Ok(providers),
     }
 }
@@ -187,7 +189,7 @@ impl AllowedPaths {
     fn parse((list, key): (Option<&str>, String)) -> Result<AllowedPaths, ProviderError> {
         let paths: Vec<PathBuf> = list_items(list.unwrap_or_default()).map(PathBuf::from).collect();
         match paths.iter().find(|path| !path.is_absolute()) {
-            Some(path) => Err(error(&key, format!("{} is not an absolute path", path.display()))),
+            Some(path) => Err(provider_error(&key, format!("{} is not an absolute path", path.display()))),
             None => Ok(AllowedPaths(paths)),
         }
     }
@@ -206,7 +208,7 @@ mod tests {
     use super::{Path, Properties, ProviderSources, io, resolve_placeholders};
     use crate::NodeConfig;
 
-    const ALL_PROVIDERS: &str = "config.providers=env,file,dir\n\
+    const ALL_PROVIDERS_PROPERTIES: &str = "config.providers=env,file,dir\n\
         config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n";
@@ -227,7 +229,7 @@ mod tests {
         }
     }
 
-    fn resolve(providers: &str, key: &str, value: &str) -> Result<String, String> {
+    fn resolve_config_value(providers: &str, key: &str, value: &str) -> Result<String, String> {
         let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
         let resolved = resolve_placeholders(&properties, &FakeSources).map_err(|error| error.to_string())?;
         Ok(resolved.get(key).expect("the key should still be present").to_owned())
@@ -237,32 +239,35 @@ mod tests {
     fn env_file_and_directory_providers_resolve_placeholders() {
         let value = "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
         assert_eq!(
-            resolve(ALL_PROVIDERS, "sasl.jaas.config", value).as_deref(),
+            resolve_config_value(ALL_PROVIDERS_PROPERTIES, "sasl.jaas.config", value).as_deref(),
             Ok("a from-env from-file from-directory z")
         );
         let rule = "RULE:^CN=(?<name>.*)$/${name}/";
-        assert_eq!(resolve(ALL_PROVIDERS, "ssl.principal.mapping.rules", rule).as_deref(), Ok(rule));
+        assert_eq!(
+            resolve_config_value(ALL_PROVIDERS_PROPERTIES, "ssl.principal.mapping.rules", rule).as_deref(),
+            Ok(rule)
+        );
     }
 
     #[test]
     fn unresolvable_placeholder_is_an_error() {
-        let only_x = format!("{ALL_PROVIDERS}config.providers.env.param.allowlist.pattern=PASS");
-        let only_etc = format!("{ALL_PROVIDERS}config.providers.dir.param.allowed.paths=/etc");
-        let misspelled = format!("{ALL_PROVIDERS}config.providers.dir.param.allowed.path=/etc");
+        let only_x = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.env.param.allowlist.pattern=PASS");
+        let only_etc = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.paths=/etc");
+        let misspelled = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.path=/etc");
         for (providers, value, expected) in [
             ("", "${env:PASSWORD}", "provider `env` is not listed"),
-            (ALL_PROVIDERS, "${env:OTHER}", "the variable is not set"),
-            (ALL_PROVIDERS, "${file:/secrets/all.properties:other}", "no such key"),
-            (ALL_PROVIDERS, "${dir:/secrets:other}", "failed to read /secrets/other"),
-            (ALL_PROVIDERS, "${dir:/:secrets/password}", "must be a file name"),
-            (ALL_PROVIDERS, "${PASSWORD}", "unresolved placeholder"),
+            (ALL_PROVIDERS_PROPERTIES, "${env:OTHER}", "the variable is not set"),
+            (ALL_PROVIDERS_PROPERTIES, "${file:/secrets/all.properties:other}", "no such key"),
+            (ALL_PROVIDERS_PROPERTIES, "${dir:/secrets:other}", "failed to read /secrets/other"),
+            (ALL_PROVIDERS_PROPERTIES, "${dir:/:secrets/password}", "must be a file name"),
+            (ALL_PROVIDERS_PROPERTIES, "${PASSWORD}", "unresolved placeholder"),
             (&only_x, "${env:PASSWORD}", "allowlist.pattern"),
             (&only_etc, "${dir:/secrets:password}", "allowed.paths"),
             (&only_etc, "${dir:/etc/../secrets:password}", "allowed.paths"),
             (&misspelled, "plain", "not a setting of any provider"),
             ("config.providers=vault\nconfig.providers.vault.class=com.example.Vault", "plain", "cannot load"),
         ] {
-            let error = resolve(providers, "ssl.keystore.password", value).expect_err(value);
+            let error = resolve_config_value(providers, "ssl.keystore.password", value).expect_err(value);
             assert!(error.contains(expected), "{value}: {error}");
         }
     }

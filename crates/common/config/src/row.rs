@@ -30,7 +30,7 @@ pub enum ConfigType {
 
 /// The dynamic update mode of a node config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Update {
+pub enum DynamicUpdateMode {
     /// Can be set only at startup.
     ReadOnly,
     /// Can be updated for the whole cluster or for one broker.
@@ -52,7 +52,7 @@ pub enum ConfigSupport {
 
 /// The definition of one config.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct ConfigDef {
     /// The config name.
     pub name: &'static str,
     /// The value type.
@@ -62,21 +62,21 @@ pub struct Row {
     /// The values that are allowed, in Kafka's notation: `[0,...]`, `[1,...,9] or -1`, `[a, b]`.
     pub valid_values: &'static str,
     /// The dynamic update mode.
-    pub update: Update,
+    pub update: DynamicUpdateMode,
     /// Whether the config is implemented.
     pub support: ConfigSupport,
 }
 
-impl Row {
+impl ConfigDef {
     /// Validates a value.
     ///
     /// # Errors
     ///
     /// Returns a message in Kafka's wording with the value, the config name and the problem.
-    pub fn check(&self, value: &str) -> Result<(), ConfigError> {
+    pub fn validate_value(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         let invalid = |reason: &str| Err(format!("Invalid value {value} for configuration {}: {reason}", self.name));
-        if let Err(reason) = validators::check(self.name, value) {
+        if let Err(reason) = validators::run_extra_validator(self.name, value) {
             return Ok(invalid(reason)?);
         }
         let number = match self.config_type {

@@ -32,15 +32,15 @@ log.retention.check.interval.ms=300000
 thalweg.insecure.listeners=true
 ";
 
-fn read(extra: &str) -> Result<NodeConfig, Vec<String>> {
+fn parse_config_with(extra: &str) -> Result<NodeConfig, Vec<String>> {
     NodeConfig::from_properties(&Properties::parse(&format!("{KAFKA_SERVER_PROPERTIES}{extra}")))
         .map(|startup| startup.config)
 }
 
 #[test]
 fn parses_kafka_default_server_properties() {
-    let config = read("").unwrap();
-    assert_eq!((config.node_id, config.listeners.len(), config.fsync), (1, 2, true));
+    let config = parse_config_with("").unwrap();
+    assert_eq!((config.node_id, config.listeners.len(), config.is_fsync_enabled), (1, 2, true));
     assert!(config.listener("CONTROLLER").unwrap().is_controller);
     assert_eq!(config.listener("PLAINTEXT").unwrap().advertised.host, "localhost");
     assert_eq!(config.get_i64("log.retention.hours"), 168);
@@ -56,7 +56,7 @@ fn unsupported_config_prevents_startup_only_if_it_affects_security() {
         "listener.name.plaintext.ssl.client.auth=always",
         "create.topic.policy.class.name=x.Y",
     ] {
-        assert!(read(unsafe_line).is_err(), "{unsafe_line}");
+        assert!(parse_config_with(unsafe_line).is_err(), "{unsafe_line}");
     }
     let startup = NodeConfig::from_properties(&Properties::parse(&format!(
         "{KAFKA_SERVER_PROPERTIES}no.such.key=1\nreplica.fetch.backoff.ms=500\n"
@@ -69,7 +69,7 @@ fn unsupported_config_prevents_startup_only_if_it_affects_security() {
 
 #[test]
 fn listener_prefixed_configs_take_precedence() {
-    let config = read(
+    let config = parse_config_with(
         "ssl.keystore.location=/all\nlistener.name.PlainText.ssl.keystore.location=/own\n\
          listener.name.plaintext.scram-sha-256.sasl.jaas.config=scram\nlistener.name.plaintext.sasl.jaas.config=any",
     )
@@ -86,11 +86,11 @@ fn listener_prefixed_configs_take_precedence() {
 /// alter configs.
 #[test]
 fn rejects_listener_configs_that_kafka_4_4_0_ignores() {
-    let config = read("listener.name.plaintext.connections.max.reauth.ms=5000").unwrap();
+    let config = parse_config_with("listener.name.plaintext.connections.max.reauth.ms=5000").unwrap();
     assert_eq!(config.listener_value("PLAINTEXT", "connections.max.reauth.ms"), Some("5000"));
     for name in ["connections.max.idle.ms", "max.connections.per.ip", "socket.request.max.bytes"] {
         let key = format!("listener.name.plaintext.{name}");
-        let errors = read(&format!("{key}=5000")).unwrap_err();
+        let errors = parse_config_with(&format!("{key}=5000")).unwrap_err();
         assert!(errors.iter().any(|error| error.contains(&format!("{key} has no effect"))), "{errors:?}");
         let altered = crate::check_listener_config(&key, "5000", &["PLAINTEXT".to_owned()]);
         assert!(altered.is_err_and(|error| error.contains("has no effect")), "{key}");
@@ -113,7 +113,7 @@ fn errors_name_the_invalid_config() {
         ("process.roles=broker\ncontroller.quorum.voters=1@host:1", "node.id 1 is a voter in"),
         ("log.durability=never", "log.durability"),
     ] {
-        let errors = read(line).unwrap_err();
+        let errors = parse_config_with(line).unwrap_err();
         assert!(errors.iter().any(|error| error.contains(word)), "{line}: {errors:?}");
     }
 }
@@ -146,7 +146,7 @@ fn conflicting_listeners_and_ids_prevent_startup() {
         ("broker.id=-1", "broker.id"),
         ("log.dirs=/a,,/b", "log.dirs"),
     ] {
-        let errors = read(lines).unwrap_err();
+        let errors = parse_config_with(lines).unwrap_err();
         assert_eq!(errors.len(), 1, "{lines}: {errors:?}");
         assert!(errors[0].contains(word), "{lines}: {errors:?}");
     }
@@ -160,7 +160,7 @@ fn conflicting_listeners_and_ids_prevent_startup() {
             "{map}\nlisteners=PLAINTEXT://127.0.0.1:9092,B://[::1]:9092,CONTROLLER://:9093\nadvertised.listeners="
         ),
     ] {
-        assert!(read(fits).is_ok(), "{fits}: {:?}", read(fits));
+        assert!(parse_config_with(fits).is_ok(), "{fits}: {:?}", parse_config_with(fits));
     }
 }
 
@@ -196,12 +196,12 @@ fn conflicting_group_configs_prevent_startup() {
         ("group.share.delivery.count.limit=2\ngroup.share.min.delivery.count.limit=3", "group.share.min.delivery"),
         ("group.streams.num.standby.replicas=3", "group.streams.max.standby.replicas, which is 2"),
     ] {
-        let errors = read(lines).unwrap_err();
+        let errors = parse_config_with(lines).unwrap_err();
         assert!(errors.iter().any(|error| error.contains(word)), "{lines}: {errors:?}");
     }
     let fits = "group.consumer.min.session.timeout.ms=6000\ngroup.consumer.session.timeout.ms=6000";
-    assert!(read(fits).is_ok());
-    let errors = read("group.consumer.session.timeout.ms=x").unwrap_err();
+    assert!(parse_config_with(fits).is_ok());
+    let errors = parse_config_with("group.consumer.session.timeout.ms=x").unwrap_err();
     assert_eq!(errors.len(), 1, "a non-numeric value should not also fail the bounds check: {errors:?}");
 }
 
@@ -209,7 +209,8 @@ fn conflicting_group_configs_prevent_startup() {
 fn assignors_are_accepted_by_name_or_kafka_class() {
     let class = |name: &str| format!("org.apache.kafka.coordinator.group.assignor.{name}Assignor");
     let read = |value: &str| {
-        let config = read(&format!("group.consumer.assignors={value}")).map_err(|errors| errors.join(" "))?;
+        let config =
+            parse_config_with(&format!("group.consumer.assignors={value}")).map_err(|errors| errors.join(" "))?;
         let value = config.value("group.consumer.assignors").unwrap_or_default();
         Ok::<Vec<_>, String>(crate::consumer_assignor_names(value).collect())
     };
@@ -228,7 +229,7 @@ fn assignors_are_accepted_by_name_or_kafka_class() {
 
 #[test]
 fn request_memory_is_limited_by_default() {
-    let bytes = |lines: &str| read(lines).unwrap().request_memory_bytes;
+    let bytes = |lines: &str| parse_config_with(lines).unwrap().request_memory_bytes;
     assert_eq!(bytes(""), 200 << 20);
     assert_eq!(bytes("queued.max.request.bytes=-1\nsocket.request.max.bytes=1000\n"), 2000);
     assert_eq!(bytes("queued.max.request.bytes=104857600"), 100 << 20);
@@ -238,14 +239,14 @@ fn request_memory_is_limited_by_default() {
 fn all_defaults_pass_validation() {
     for row in node_rows().iter().chain(topic_rows()) {
         if let Some(default) = row.default {
-            row.check(default).unwrap_or_else(|reason| panic!("{reason}"));
+            row.validate_value(default).unwrap_or_else(|reason| panic!("{reason}"));
         }
     }
 }
 
 #[test]
 fn config_values_outside_range_or_allowed_list_are_rejected() {
-    let check = |name: &str, value: &str| node_row(name).unwrap().check(value).is_ok();
+    let check = |name: &str, value: &str| node_row(name).unwrap().validate_value(value).is_ok();
     assert!(check("compression.gzip.level", "-1") && check("compression.gzip.level", "9"));
     assert!(!check("compression.gzip.level", "0") && !check("compression.gzip.level", "10"));
     assert!(check("log.cleanup.policy", "compact, delete") && !check("log.cleanup.policy", "compact,never"));
@@ -264,7 +265,7 @@ fn topic_config_falls_back_to_node_synonyms() {
     assert_eq!(resolve(&[("retention.ms", "5")]).retention_ms, 5);
     assert_eq!(resolve(&[]).segment_bytes, 1 << 30);
     let compacted = resolve(&[("cleanup.policy", "compact")]);
-    assert!(compacted.compact && !compacted.delete);
+    assert!(compacted.is_compacted && !compacted.delete);
 }
 
 #[test]

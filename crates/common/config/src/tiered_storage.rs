@@ -36,7 +36,7 @@ pub struct RestoreSource {
 
 impl RestoreSource {
     /// The name of the topic config that holds the restore source.
-    pub const CONFIG: &str = "thalweg.remote.log.restore.source";
+    pub const CONFIG_NAME: &str = "thalweg.remote.log.restore.source";
     /// The upper bound for a restored topic's initial leader epoch. It leaves room for later leader changes to increase
     /// the epoch.
     const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
@@ -61,7 +61,7 @@ impl FromStr for RestoreSource {
             _ => Err(format!(
                 "Invalid value {text} for configuration {}: expected a topic ID and a leader epoch, as set by \
                  `thalweg topic undelete`",
-                RestoreSource::CONFIG
+                RestoreSource::CONFIG_NAME
             )
             .into()),
         }
@@ -78,7 +78,10 @@ pub(crate) fn plugin_prefixes(properties: &Properties) -> [String; 2] {
 }
 
 /// Reads the tiered storage settings. Returns `None` if tiered storage is disabled.
-pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<TieredStorageConfig> {
+pub(crate) fn parse_tiered_storage_config(
+    properties: &Properties,
+    errors: &mut Vec<String>,
+) -> Option<TieredStorageConfig> {
     let value = |name: &str| properties.get(name).map(str::trim).filter(|value| !value.is_empty());
     if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true")) {
         return None;
@@ -132,12 +135,12 @@ pub fn validate_tiered_storage(
     };
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
     let origin = |configs: &BTreeMap<String, String>| {
-        configs.get(RestoreSource::CONFIG).filter(|text| !text.is_empty()).cloned()
+        configs.get(RestoreSource::CONFIG_NAME).filter(|text| !text.is_empty()).cloned()
     };
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
         new.parse::<RestoreSource>()?;
         if !is_true(&text("remote.storage.enable")) {
-            return Err(format!("{} requires remote.storage.enable=true", RestoreSource::CONFIG).into());
+            return Err(format!("{} requires remote.storage.enable=true", RestoreSource::CONFIG_NAME).into());
         }
     }
     if !is_true(&text("remote.storage.enable")) {
@@ -191,26 +194,31 @@ const DISABLE_WITHOUT_DELETE_ERROR: &str = "It is invalid to disable remote stor
 
 #[cfg(test)]
 mod tests {
-    use super::{RestoreSource, TieredStorageConfig, read, validate_tiered_storage};
+    use super::{RestoreSource, TieredStorageConfig, parse_tiered_storage_config, validate_tiered_storage};
     use crate::Properties;
     use std::collections::BTreeMap;
 
-    fn map(text: &str) -> BTreeMap<String, String> {
+    fn parse_config_map(text: &str) -> BTreeMap<String, String> {
         let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    fn check(before: &str, topic: &str) -> Result<(), String> {
-        let node = map("remote.log.storage.system.enable=true log.retention.hours=1");
-        Ok(validate_tiered_storage(&map(before), &map(topic), &|name| node.get(name).cloned())?)
+    fn check_topic_config_change(before: &str, topic: &str) -> Result<(), String> {
+        let node = parse_config_map("remote.log.storage.system.enable=true log.retention.hours=1");
+        Ok(validate_tiered_storage(&parse_config_map(before), &parse_config_map(topic), &|name| {
+            node.get(name).cloned()
+        })?)
     }
 
     #[test]
     fn tiered_storage_is_rejected_with_incompatible_topic_or_broker_configs() {
         let tiered = "remote.storage.enable=true";
-        assert_eq!(check("", tiered), Ok(()));
+        assert_eq!(check_topic_config_change("", tiered), Ok(()));
         assert_eq!(
-            check(tiered, &format!("{tiered} local.retention.ms=3600000 retention.bytes=5 local.retention.bytes=5")),
+            check_topic_config_change(
+                tiered,
+                &format!("{tiered} local.retention.ms=3600000 retention.bytes=5 local.retention.bytes=5")
+            ),
             Ok(())
         );
         for (configs, reason) in [
@@ -222,19 +230,19 @@ mod tests {
             ("remote.copy.lag.ms=3600001", "must not exceed local.retention.ms (effective value: 3600000)"),
             ("remote.log.copy.disable=true local.retention.ms=5", "must be set to the identical value"),
         ] {
-            let error = check("", &format!("{tiered} {configs}")).unwrap_err();
+            let error = check_topic_config_change("", &format!("{tiered} {configs}")).unwrap_err();
             assert!(error.contains(reason), "{configs}: {error}");
         }
-        let off = validate_tiered_storage(&map(""), &map(tiered), &|_| None).unwrap_err();
+        let off = validate_tiered_storage(&parse_config_map(""), &parse_config_map(tiered), &|_| None).unwrap_err();
         assert!(off.contains("disabled in the broker"));
     }
 
     #[test]
     fn disabling_tiering_requires_delete_on_disable() {
         let tiered = "remote.storage.enable=true";
-        assert!(check(tiered, "").unwrap_err().contains("without deleting remote data"));
-        assert_eq!(check(tiered, "remote.log.delete.on.disable=true"), Ok(()));
-        assert_eq!(check("", "remote.storage.enable=false"), Ok(()));
+        assert!(check_topic_config_change(tiered, "").unwrap_err().contains("without deleting remote data"));
+        assert_eq!(check_topic_config_change(tiered, "remote.log.delete.on.disable=true"), Ok(()));
+        assert_eq!(check_topic_config_change("", "remote.storage.enable=false"), Ok(()));
     }
 
     #[test]
@@ -242,14 +250,14 @@ mod tests {
         let origin = "V2O6cluBQ3O7mtvnDqhu_g@7";
         assert_eq!(origin.parse::<RestoreSource>().unwrap().to_string(), origin);
         let with = |value: &str| format!("remote.storage.enable=true thalweg.remote.log.restore.source={value}");
-        assert_eq!(check("", &with(origin)), Ok(()));
+        assert_eq!(check_topic_config_change("", &with(origin)), Ok(()));
         for invalid in
             ["V2O6cluBQ3O7mtvnDqhu_g", "V2O6cluBQ3O7mtvnDqhu_g@0", "V2O6cluBQ3O7mtvnDqhu_g@2147483647", "rides@1"]
         {
-            assert!(check("", &with(invalid)).unwrap_err().contains("topic undelete"), "{invalid}");
+            assert!(check_topic_config_change("", &with(invalid)).unwrap_err().contains("topic undelete"), "{invalid}");
         }
         assert!(
-            check("", &format!("thalweg.remote.log.restore.source={origin}"))
+            check_topic_config_change("", &format!("thalweg.remote.log.restore.source={origin}"))
                 .unwrap_err()
                 .contains("remote.storage.enable")
         );
@@ -261,12 +269,12 @@ mod tests {
                     remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager\n\
                     rlmm.config.remote.log.metadata.topic.replication.factor=1\n";
         let mut errors = Vec::new();
-        let found = read(&Properties::parse(text), &mut errors);
-        let store = map("chunk.size=7");
+        let found = parse_tiered_storage_config(&Properties::parse(text), &mut errors);
+        let store = parse_config_map("chunk.size=7");
         assert_eq!(found, Some(TieredStorageConfig { store, metadata_partitions: 50, metadata_replicas: 1 }));
         assert!(errors.is_empty());
-        read(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
+        parse_tiered_storage_config(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
         assert!(errors[0].contains("this node cannot load"));
-        assert_eq!(read(&Properties::parse(""), &mut errors), None);
+        assert_eq!(parse_tiered_storage_config(&Properties::parse(""), &mut errors), None);
     }
 }

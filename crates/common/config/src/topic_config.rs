@@ -35,7 +35,7 @@ pub enum CompressionType {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
     /// cleanup.policy contains compact.
-    pub compact: bool,
+    pub is_compacted: bool,
     /// cleanup.policy contains delete.
     pub delete: bool,
     /// compression.type.
@@ -115,7 +115,7 @@ impl TopicConfig {
         node: &dyn Fn(&str) -> Option<String>,
         overrides: &BTreeMap<String, String>,
     ) -> Result<TopicConfig, ConfigError> {
-        let source = Source { node, overrides };
+        let source = TopicConfigLookup { node, overrides };
         let policy = source.get_string("cleanup.policy");
         let name = source.get_string("compression.type");
         let level = match name.as_str() {
@@ -126,7 +126,7 @@ impl TopicConfig {
         };
         let size = |name: &str| source.get_i64(name).map(|number| u64::try_from(number).unwrap_or(0));
         Ok(TopicConfig {
-            compact: list_items(&policy).any(|word| word == "compact"),
+            is_compacted: list_items(&policy).any(|word| word == "compact"),
             delete: list_items(&policy).any(|word| word == "delete"),
             compression: match name.as_str() {
                 "producer" => CompressionType::Producer,
@@ -164,12 +164,12 @@ impl TopicConfig {
     }
 }
 
-struct Source<'a> {
+struct TopicConfigLookup<'a> {
     node: &'a dyn Fn(&str) -> Option<String>,
     overrides: &'a BTreeMap<String, String>,
 }
 
-impl Source<'_> {
+impl TopicConfigLookup<'_> {
     fn get_string(&self, name: &str) -> String {
         if let Some(value) = self.overrides.get(name) {
             return value.trim().to_owned();
@@ -194,7 +194,7 @@ impl Source<'_> {
         };
         let local_retention_ms = or("local.retention.ms", -2, self.get_i64("retention.ms")?)?;
         let local_retention_bytes = or("local.retention.bytes", -2, self.get_i64("retention.bytes")?)?;
-        let origin = self.get_string(RestoreSource::CONFIG);
+        let origin = self.get_string(RestoreSource::CONFIG_NAME);
         Ok(RemoteLogConfig {
             local_retention_ms,
             local_retention_bytes,
@@ -224,7 +224,7 @@ impl Source<'_> {
 pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in overrides {
         let row = topic_row(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
-        row.check(value)?;
+        row.validate_value(value)?;
     }
     let number = |name: &str| overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok());
     if let (Some(min), Some(max)) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"))

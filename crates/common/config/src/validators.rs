@@ -14,7 +14,7 @@ const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
 const CLEANER_BYTES_MIN: i64 = 1 << 20;
 
 /// Validates a value with its config's additional validator, if there is one.
-pub(crate) fn check(name: &str, value: &str) -> Result<(), &'static str> {
+pub(crate) fn run_extra_validator(name: &str, value: &str) -> Result<(), &'static str> {
     match name {
         "follower.replication.throttled.replicas" | "leader.replication.throttled.replicas" => validate_throttled_replicas(value),
         "group.consumer.assignors" => validate_consumer_assignors(value),
@@ -81,10 +81,11 @@ fn is_duration(text: &str) -> bool {
 /// Parses a duration such as `PT1H30M` into milliseconds. Returns `None` if it is invalid.
 #[must_use]
 pub fn duration_ms(text: &str) -> Option<i64> {
-    const DURATION_UNITS: [(char, i64); 4] = [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)];
+    const MILLIS_PER_DURATION_UNIT: [(char, i64); 4] =
+        [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)];
     let upper = text.to_ascii_uppercase();
     let (mut rest, mut total) = (upper.strip_prefix('P').filter(|_| is_duration(text))?.replace('T', ""), 0_i64);
-    for (unit, ms) in DURATION_UNITS {
+    for (unit, ms) in MILLIS_PER_DURATION_UNIT {
         let Some((number, after)) = rest.split_once(unit).map(|(number, after)| (number.to_owned(), after.to_owned()))
         else {
             continue;
@@ -120,11 +121,11 @@ fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
 /// Fails if an entry is not a valid `KEY=EXPRESSION`, or there are too many entries.
 pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
     let pattern = |word: &str| {
-        let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
+        let known = |key: &str| MATCHABLE_CLIENT_ATTRIBUTES.into_iter().find(|known| *known == key.trim());
         let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
             return Err(format!(
                 "a client match pattern must be KEY=EXPRESSION, where KEY is one of {}",
-                KEYS.join(", ")
+                MATCHABLE_CLIENT_ATTRIBUTES.join(", ")
             ));
         };
         let anchored = format!("^(?:{})$", expression.trim());
@@ -139,7 +140,7 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
 
 /// The client attributes that a client metrics subscription can match. Kafka can also match the source port, which is
 /// omitted here because it does not identify a client.
-pub(crate) const KEYS: [&str; 5] =
+pub(crate) const MATCHABLE_CLIENT_ATTRIBUTES: [&str; 5] =
     ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
 
 pub(crate) const MAX_REGEX_BYTES: usize = 1 << 18;
@@ -150,7 +151,7 @@ pub(crate) const MAX_PATTERNS: usize = 16;
 
 #[cfg(test)]
 mod tests {
-    use super::{check, duration_ms, is_duration};
+    use super::{duration_ms, is_duration, run_extra_validator};
 
     #[test]
     fn duration_is_converted_to_milliseconds() {
@@ -174,13 +175,17 @@ mod tests {
     #[test]
     fn cleaner_dedupe_buffer_must_be_at_least_1_mib() {
         let name = "log.cleaner.dedupe.buffer.size";
-        assert!(check(name, "1048576").is_ok() && check(name, "1048575").is_err() && check(name, "-7").is_err());
+        assert!(
+            run_extra_validator(name, "1048576").is_ok()
+                && run_extra_validator(name, "1048575").is_err()
+                && run_extra_validator(name, "-7").is_err()
+        );
     }
 
     #[test]
     fn throttled_replicas_accepts_pairs_or_wildcard() {
         let name = "leader.replication.throttled.replicas";
-        assert!(["", "*", "0:1", "0:1,1:2"].iter().all(|value| check(name, value).is_ok()));
-        assert!(["x", "0", "0:x", "0:1,", "**"].iter().all(|value| check(name, value).is_err()));
+        assert!(["", "*", "0:1", "0:1,1:2"].iter().all(|value| run_extra_validator(name, value).is_ok()));
+        assert!(["x", "0", "0:x", "0:1,", "**"].iter().all(|value| run_extra_validator(name, value).is_err()));
     }
 }

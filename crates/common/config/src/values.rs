@@ -13,11 +13,11 @@ pub struct ProcessRoles {
 }
 
 /// The explicitly set values, with fallback to the defaults.
-pub(crate) struct Values<'a> {
+pub(crate) struct RawConfigValues<'a> {
     pub(crate) set: &'a BTreeMap<String, String>,
 }
 
-impl<'a> Values<'a> {
+impl<'a> RawConfigValues<'a> {
     pub(crate) fn get_or_default(&self, name: &str) -> Option<&'a str> {
         self.set.get(name).map(String::as_str).or_else(|| node_row(name)?.default)
     }

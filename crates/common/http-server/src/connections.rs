@@ -30,32 +30,32 @@ pub(crate) const SPARE_CONNECTIONS: usize = 32;
 
 /// The limits of a listener.
 #[derive(Clone, Debug)]
-pub struct Limits {
+pub struct ListenerLimits {
     /// The maximum number of connections on which a request or session is being handled. Idle connections do not count.
     pub connections: usize,
     /// The maximum number of connections from one IP address on which a request or session is being handled.
-    pub connections_per_address: usize,
+    pub max_connections_per_address: usize,
     /// The memory for request and response bodies. Listeners of one process should share it.
     pub memory: Arc<MemoryBudget>,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { connections: 1024, connections_per_address: 256, memory: MemoryBudget::new(512 << 20) }
+impl Default for ListenerLimits {
+    fn default() -> ListenerLimits {
+        ListenerLimits { connections: 1024, max_connections_per_address: 256, memory: MemoryBudget::new(512 << 20) }
     }
 }
 
 /// The open connections of a listener.
 pub(crate) struct Connections {
-    limits: Limits,
+    limits: ListenerLimits,
     open: RefCell<Vec<(AbortHandle, Connection)>>,
 }
 
 /// The state of one connection, shared by its task and its listener.
 #[derive(Clone)]
-pub struct Connection(Rc<State>);
+pub struct Connection(Rc<ConnectionState>);
 
-struct State {
+struct ConnectionState {
     address: IpAddr,
     listener: Weak<Connections>,
     /// The number of live [`BusyGuard`]s.
@@ -81,7 +81,7 @@ impl Drop for BusyGuard {
 
 impl Connection {
     pub(crate) fn new(address: IpAddr, listener: Weak<Connections>) -> Connection {
-        Connection(Rc::new(State {
+        Connection(Rc::new(ConnectionState {
             address,
             listener,
             requests: Cell::new(0),
@@ -99,7 +99,7 @@ impl Connection {
 
     /// Returns the address under which this client's connections are counted for limits: the /64 network for IPv6, or
     /// the client's own address for IPv4.
-    pub(crate) fn group(&self) -> IpAddr {
+    pub(crate) fn address_for_limits(&self) -> IpAddr {
         address_group(self.0.address)
     }
 
@@ -111,7 +111,7 @@ impl Connection {
     /// whole listener.
     pub fn mark_busy(&self) -> Result<BusyGuard, LimitError> {
         if let Some(listener) = self.0.listener.upgrade() {
-            listener.check_busy_limits(self.group())?;
+            listener.check_busy_limits(self.address_for_limits())?;
         }
         self.0.requests.set(self.0.requests.get() + 1);
         Ok(BusyGuard(self.clone()))
@@ -157,7 +157,7 @@ pub(crate) fn address_group(address: IpAddr) -> IpAddr {
 }
 
 impl Connections {
-    pub(crate) fn new(limits: Limits) -> Rc<Connections> {
+    pub(crate) fn new(limits: ListenerLimits) -> Rc<Connections> {
         Rc::new(Connections { limits, open: RefCell::default() })
     }
 
@@ -165,7 +165,9 @@ impl Connections {
     /// is no room and every connection that could be closed is in use.
     pub(crate) fn try_free_slot(&self, address: IpAddr) -> bool {
         self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
-        if self.count(|other| other.group() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
+        if self.count(|other| other.address_for_limits() == address)
+            >= self.limits.max_connections_per_address + SPARE_CONNECTIONS
+        {
             return self.evict_idle(Some(address));
         }
         let is_full = self.open.borrow().len() >= self.limits.connections + SPARE_CONNECTIONS;
@@ -183,10 +185,12 @@ impl Connections {
         let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());
         let address = address.or_else(|| {
             let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-            idle().for_each(|(_, (_, connection))| *counts.entry(connection.group()).or_default() += 1);
+            idle().for_each(|(_, (_, connection))| *counts.entry(connection.address_for_limits()).or_default() += 1);
             counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address)
         });
-        let oldest = idle().find(|(_, (_, connection))| Some(connection.group()) == address).map(|(index, _)| index);
+        let oldest = idle()
+            .find(|(_, (_, connection))| Some(connection.address_for_limits()) == address)
+            .map(|(index, _)| index);
         oldest.map(|index| open.remove(index).0.abort()).is_some()
     }
 
@@ -195,13 +199,13 @@ impl Connections {
     }
 
     fn check_busy_limits(&self, address: IpAddr) -> Result<(), LimitError> {
-        let Limits { connections, connections_per_address, .. } = self.limits;
-        if self.open.borrow().len() <= connections.min(connections_per_address) {
+        let ListenerLimits { connections, max_connections_per_address, .. } = self.limits;
+        if self.open.borrow().len() <= connections.min(max_connections_per_address) {
             return Ok(());
         }
-        if self.count(|other| other.is_busy() && other.group() == address) >= connections_per_address {
+        if self.count(|other| other.is_busy() && other.address_for_limits() == address) >= max_connections_per_address {
             let message =
-                format!("{address} already has {connections_per_address} active connections; close some and retry");
+                format!("{address} already has {max_connections_per_address} active connections; close some and retry");
             return Err(LimitError::new(429, message));
         }
         if self.count(Connection::is_busy) >= connections {

@@ -1,6 +1,6 @@
 //! The listening socket of a service.
 
-use crate::connections::{Connection, Connections, Limits, address_group};
+use crate::connections::{Connection, Connections, ListenerLimits, address_group};
 use crate::stream::Stream;
 use network::TlsServer;
 use socket2::{SockRef, TcpKeepalive};
@@ -17,7 +17,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long a connection is idle before TCP keepalive probes start. The probes detect clients that disappeared without
 /// closing, so that their sessions and streams can be ended.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const TCP_KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// The security settings and limits of a listener.
 #[derive(Clone, Debug, Default)]
@@ -27,11 +27,11 @@ pub struct ListenerOptions {
     /// Whether clients can authenticate.
     pub has_authentication: bool,
     /// Whether the protocol protects passwords without TLS, as SCRAM does.
-    pub protects_passwords: bool,
+    pub is_password_safe_without_tls: bool,
     /// Whether the operator allows other machines to connect without authentication.
-    pub allow_insecure: bool,
+    pub allow_unauthenticated_remote: bool,
     /// The limits on connections and memory.
-    pub limits: Limits,
+    pub limits: ListenerLimits,
 }
 
 /// The reason why a listener could not be opened.
@@ -63,7 +63,7 @@ pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
     pub(crate) tls: Option<Arc<TlsServer>>,
-    pub(crate) limits: Limits,
+    pub(crate) limits: ListenerLimits,
     pub(crate) allows_any_host: bool,
 }
 
@@ -83,13 +83,13 @@ impl Listener {
         let resolved = resolve_address(authority.trim_end_matches('/'));
         let resolved = resolved.map_err(|error| ListenError::Address(address.to_owned(), error))?;
         let is_local = resolved.iter().all(|address| address.ip().is_loopback());
-        if !is_local && !options.has_authentication && !options.allow_insecure {
+        if !is_local && !options.has_authentication && !options.allow_unauthenticated_remote {
             return Err(ListenError::Unauthenticated(address.to_owned()));
         }
         let socket = TcpListener::bind(resolved.as_slice());
         let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
         let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
-        if !is_local && options.has_authentication && !listener.is_secure() && !options.protects_passwords {
+        if !is_local && options.has_authentication && !listener.is_secure() && !options.is_password_safe_without_tls {
             tracing::warn!(address, "passwords are sent in cleartext; use https:// unless a proxy terminates TLS");
         }
         Ok(listener)
@@ -99,7 +99,11 @@ impl Listener {
     ///
     /// # Errors
     /// Fails if `socket` is not a bound TCP socket.
-    pub fn from_socket(socket: TcpListener, tls: Option<Arc<TlsServer>>, limits: Limits) -> io::Result<Listener> {
+    pub fn from_socket(
+        socket: TcpListener,
+        tls: Option<Arc<TlsServer>>,
+        limits: ListenerLimits,
+    ) -> io::Result<Listener> {
         socket.set_nonblocking(true)?;
         let address = socket.local_addr()?;
         Ok(Listener { socket, address, tls, limits, allows_any_host: !address.ip().is_loopback() })
@@ -173,7 +177,9 @@ impl Listener {
 fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
     // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgment of the previous one.
     socket.set_nodelay(true)?;
-    SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 6))
+    SockRef::from(socket).set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE_TIME).with_interval(TCP_KEEPALIVE_IDLE_TIME / 6),
+    )
 }
 
 impl AsFd for Listener {

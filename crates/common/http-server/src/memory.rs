@@ -15,7 +15,7 @@ const JSON_VALUE_BYTES: usize = 100;
 
 /// The client that memory is charged to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Owner {
+pub(crate) enum MemoryOwner {
     User(Arc<str>),
     Address(IpAddr),
 }
@@ -24,13 +24,13 @@ pub(crate) enum Owner {
 #[derive(Debug)]
 pub struct MemoryBudget {
     total_bytes: usize,
-    usage: Mutex<Usage>,
+    usage: Mutex<MemoryUsage>,
 }
 
 #[derive(Debug, Default)]
-struct Usage {
+struct MemoryUsage {
     total: usize,
-    by_owner: HashMap<Owner, usize>,
+    bytes_by_owner: HashMap<MemoryOwner, usize>,
 }
 
 impl MemoryBudget {
@@ -47,9 +47,9 @@ impl MemoryBudget {
     }
 
     /// Checks that `owner` can reserve `bytes` more.
-    fn check(&self, usage: &Usage, owner: &Owner, bytes: usize) -> Result<(), LimitError> {
+    fn check_can_reserve(&self, usage: &MemoryUsage, owner: &MemoryOwner, bytes: usize) -> Result<(), LimitError> {
         let share = self.total_bytes / 4;
-        if usage.by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
+        if usage.bytes_by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
             let message = format!(
                 "your requests and unread responses already use your share of the server's memory ({} MiB); retry later",
                 share >> 20
@@ -58,7 +58,7 @@ impl MemoryBudget {
         }
         // A client can exceed its share, because a response that is already built is always charged in full. Count each
         // client only up to its share, so that the excess does not cause other clients' requests to be rejected.
-        let within_shares = || usage.by_owner.values().map(|used| share.min(*used)).sum::<usize>();
+        let within_shares = || usage.bytes_by_owner.values().map(|used| share.min(*used)).sum::<usize>();
         if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
             return Err(LimitError::new(503, "the server has no memory left for requests; retry later"));
         }
@@ -67,20 +67,20 @@ impl MemoryBudget {
 }
 
 /// Memory that counts against one client's share of the budget until this reservation is dropped.
-pub(crate) struct Reservation {
+pub(crate) struct MemoryReservation {
     budget: Arc<MemoryBudget>,
-    owner: Owner,
+    owner: MemoryOwner,
     bytes: usize,
 }
 
-impl Reservation {
-    pub(crate) fn new(budget: Arc<MemoryBudget>, owner: Owner) -> Reservation {
-        Reservation { budget, owner, bytes: 0 }
+impl MemoryReservation {
+    pub(crate) fn new(budget: Arc<MemoryBudget>, owner: MemoryOwner) -> MemoryReservation {
+        MemoryReservation { budget, owner, bytes: 0 }
     }
 
     /// Returns an empty reservation of the same owner.
-    pub(crate) fn new_empty(&self) -> Reservation {
-        Reservation::new(Arc::clone(&self.budget), self.owner.clone())
+    pub(crate) fn new_empty(&self) -> MemoryReservation {
+        MemoryReservation::new(Arc::clone(&self.budget), self.owner.clone())
     }
 
     /// Reserves `bytes` more.
@@ -91,8 +91,8 @@ impl Reservation {
             return Err(LimitError::new(413, message));
         }
         let mut usage = self.budget.usage.lock();
-        self.budget.check(&usage, &self.owner, bytes)?;
-        usage.charge(&self.owner, self.bytes, self.bytes + bytes);
+        self.budget.check_can_reserve(&usage, &self.owner, bytes)?;
+        usage.update_reservation(&self.owner, self.bytes, self.bytes + bytes);
         self.bytes += bytes;
         Ok(())
     }
@@ -104,28 +104,28 @@ impl Reservation {
 
     /// Sets the reservation to `bytes`. This succeeds even if it exceeds the budget, because the memory has already
     /// been allocated.
-    pub(crate) fn set(&mut self, bytes: usize) {
+    pub(crate) fn force_resize(&mut self, bytes: usize) {
         if bytes != self.bytes {
-            self.budget.usage.lock().charge(&self.owner, self.bytes, bytes);
+            self.budget.usage.lock().update_reservation(&self.owner, self.bytes, bytes);
             self.bytes = bytes;
         }
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.set(0);
+        self.force_resize(0);
     }
 }
 
-impl Usage {
+impl MemoryUsage {
     /// Changes one reservation of `owner` from `before` to `after` bytes.
-    fn charge(&mut self, owner: &Owner, before: usize, after: usize) {
+    fn update_reservation(&mut self, owner: &MemoryOwner, before: usize, after: usize) {
         self.total = self.total + after - before;
-        let used = self.by_owner.entry(owner.clone()).or_default();
+        let used = self.bytes_by_owner.entry(owner.clone()).or_default();
         *used = *used + after - before;
         if *used == 0 {
-            self.by_owner.remove(owner);
+            self.bytes_by_owner.remove(owner);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::connections::Connection;
 use crate::limit_error::LimitError;
-use crate::memory::{MemoryBudget, Owner, Reservation, estimate_parsed_size};
+use crate::memory::{MemoryBudget, MemoryOwner, MemoryReservation, estimate_parsed_size};
 use crate::response::Response;
 use auth::{Credentials, Secret};
 use base64::Engine;
@@ -51,7 +51,7 @@ pub struct Request {
     is_authenticated: bool,
     budget: Arc<MemoryBudget>,
     /// The memory of this request. The server charges the response to the same client.
-    pub(crate) memory: Rc<RefCell<Reservation>>,
+    pub(crate) memory: Rc<RefCell<MemoryReservation>>,
 }
 
 impl Request {
@@ -62,7 +62,7 @@ impl Request {
         is_secure: bool,
     ) -> Request {
         let (head, body) = request.into_parts();
-        let (client_ip, connection_group) = (connection.address(), connection.group());
+        let (client_ip, connection_group) = (connection.address(), connection.address_for_limits());
         Request {
             method: head.method.as_str().to_owned(),
             path: head.uri.path().to_owned(),
@@ -73,7 +73,10 @@ impl Request {
             body,
             connection,
             is_authenticated: false,
-            memory: Rc::new(RefCell::new(Reservation::new(Arc::clone(&budget), Owner::Address(connection_group)))),
+            memory: Rc::new(RefCell::new(MemoryReservation::new(
+                Arc::clone(&budget),
+                MemoryOwner::Address(connection_group),
+            ))),
             budget,
         }
     }
@@ -86,7 +89,7 @@ impl Request {
 
     /// Returns the `Accept` header.
     #[must_use]
-    pub fn accept(&self) -> Option<&str> {
+    pub fn accept_header(&self) -> Option<&str> {
         self.header(ACCEPT.as_str())
     }
 
@@ -122,7 +125,7 @@ impl Request {
 
     /// Returns the service's base URL as the client sees it. Uses `listener` if there is no `Host` header.
     #[must_use]
-    pub fn base(&self, listener: &str) -> String {
+    pub fn base_url(&self, listener: &str) -> String {
         let scheme = if self.is_secure { "https" } else { "http" };
         format!("{scheme}://{}", self.host().unwrap_or(listener))
     }
@@ -152,7 +155,7 @@ impl Request {
     pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), LimitError> {
         self.is_authenticated = true;
         if let Some(user) = user {
-            *self.memory.borrow_mut() = Reservation::new(Arc::clone(&self.budget), Owner::User(user));
+            *self.memory.borrow_mut() = MemoryReservation::new(Arc::clone(&self.budget), MemoryOwner::User(user));
         }
         self.memory.borrow_mut().grow(REQUEST_BYTES)
     }
@@ -161,7 +164,7 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the body is too large, arrives too slowly, or does not fit the memory budget.
-    pub async fn body(&mut self) -> Result<Bytes, LimitError> {
+    pub async fn read_body(&mut self) -> Result<Bytes, LimitError> {
         if self.body.is_end_stream() {
             return Ok(Bytes::new());
         }
@@ -194,14 +197,14 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the client sends nothing for ten minutes, or if the chunk does not fit the memory budget.
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, LimitError> {
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, LimitError> {
         self.read_chunk(Instant::now() + STREAM_TIMEOUT).await
     }
 
     /// Releases the memory reserved for the body chunks read so far, except for the `buffered` bytes that the caller
     /// still holds.
     pub fn release_chunks(&mut self, buffered: &[u8]) {
-        self.memory.borrow_mut().set(REQUEST_BYTES + estimate_parsed_size(buffered));
+        self.memory.borrow_mut().force_resize(REQUEST_BYTES + estimate_parsed_size(buffered));
     }
 
     async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, LimitError> {

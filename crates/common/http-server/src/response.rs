@@ -9,7 +9,7 @@ use hyper::header::{
 
 /// The content type of server-sent events. Responses of this type allow cross-origin access from web pages served by
 /// this machine.
-pub const EVENTS: &str = "text/event-stream";
+pub const EVENT_STREAM_CONTENT_TYPE: &str = "text/event-stream";
 
 impl From<LimitError> for Response {
     fn from(rejected: LimitError) -> Response {
@@ -44,7 +44,7 @@ impl Response {
         if matches!(self.status, 429 | 503) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        if self.content_type.as_deref() == Some(EVENTS) {
+        if self.content_type.as_deref() == Some(EVENT_STREAM_CONTENT_TYPE) {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             headers.insert(VARY, HeaderValue::from_static("origin"));
             // Add a CORS header, because a browser treats a page from another port on this machine as a different

@@ -1,10 +1,10 @@
 //! Serves HTTP/1.1 on the connections of a listener.
 
 use crate::body::{Body, MAX_QUEUED_CHUNKS};
-use crate::connections::{BusyGuard, Connection, Limits};
+use crate::connections::{BusyGuard, Connection, ListenerLimits};
 use crate::limit_error::LimitError;
 use crate::listener::Listener;
-use crate::memory::{MemoryBudget, Reservation};
+use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::request::Request;
 use crate::response::{Response, ResponseWithHeaders};
 use crate::stream::Stream;
@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const HEADER_BYTES_MAX: usize = 64 << 10;
 /// How long input is discarded before a connection is closed. Closing with unread input would reset the connection,
 /// and the client would not see why its request was rejected.
-const CLOSE_LINGER: Duration = Duration::from_secs(5);
+const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum size of a response that counts against the memory budget. Smaller responses are exempt because they fit
 /// in the socket's send buffer.
 const MIN_CHARGED_RESPONSE_BYTES: usize = 16 << 10;
@@ -57,7 +57,9 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
         }
         let connection = stream.connection().clone();
         server.serve(&mut stream, connection).await.map_err(io::Error::other)?;
-        tokio::time::timeout(CLOSE_LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await?.map(drop)
+        tokio::time::timeout(CLOSE_LINGER_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
+            .await?
+            .map(drop)
     };
     listener.accept_loop(move |stream| serve_client.clone()(stream)).await
 }
@@ -70,7 +72,7 @@ pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'st
     stream: impl AsyncRead + AsyncWrite + Unpin,
     handler: impl Fn(Request) -> F + 'static,
 ) -> Result<(), hyper::Error> {
-    let server = Server { handler, memory: Limits::default().memory, allows_any_host: false, is_secure: false };
+    let server = Server { handler, memory: ListenerLimits::default().memory, allows_any_host: false, is_secure: false };
     server.serve(stream, Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new())).await
 }
 
@@ -80,7 +82,7 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         let service = service_fn(move |request| async move {
             let response = self.respond(request, connection).await.unwrap_or_else(|rejected| {
                 let response = ResponseWithHeaders::from(Response::from(rejected)).into_hyper(None);
-                response.map(|body| InFlightBody { body, stream_memory: None, _busy: None })
+                response.map(|body| InFlightBody { body, stream_memory: None, _busy_guard: None })
             });
             Ok::<_, Infallible>(response)
         });
@@ -106,13 +108,13 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         let mut memory = memory.borrow().new_empty();
         let (body, stream_memory) = match body {
             Body::Full(bytes) if bytes.len() >= MIN_CHARGED_RESPONSE_BYTES => {
-                memory.set(bytes.len());
+                memory.force_resize(bytes.len());
                 (Body::Full(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
             }
             Body::Full(_) => (body, None),
             Body::Streamed(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
         };
-        Ok(hyper::Response::from_parts(head, InFlightBody { body, stream_memory, _busy: Some(busy) }))
+        Ok(hyper::Response::from_parts(head, InFlightBody { body, stream_memory, _busy_guard: Some(busy) }))
     }
 }
 
@@ -120,8 +122,8 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
 struct InFlightBody {
     body: Body,
     /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
-    stream_memory: Option<Reservation>,
-    _busy: Option<BusyGuard>,
+    stream_memory: Option<MemoryReservation>,
+    _busy_guard: Option<BusyGuard>,
 }
 
 impl hyper::body::Body for InFlightBody {
@@ -151,7 +153,7 @@ impl hyper::body::Body for InFlightBody {
 /// A response body that counts against the memory budget until it has been written.
 struct BudgetedBytes {
     bytes: Bytes,
-    _memory: Reservation,
+    _memory: MemoryReservation,
 }
 
 impl AsRef<[u8]> for BudgetedBytes {

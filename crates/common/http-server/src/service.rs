@@ -8,14 +8,14 @@ use tokio::task::{LocalSet, spawn_local};
 
 /// The stack size of a service's thread. It equals the stack size of a main thread, because the nesting limits for SQL
 /// statements are tested with that size.
-const STACK_BYTES: usize = 8 << 20;
+const THREAD_STACK_BYTES: usize = 8 << 20;
 
 /// A running service. It stops when dropped.
 pub struct Service {
     name: &'static str,
     address: SocketAddr,
     url: String,
-    stop: Option<oneshot::Sender<()>>,
+    stop_tx: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -51,8 +51,8 @@ impl Service {
                 Err(error) => tracing::error!(%error, "the {name} failed to start"),
             }
         };
-        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(run)?;
-        Ok(Service { name, address, url, stop: Some(stop), thread: Some(thread) })
+        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK_BYTES).spawn(run)?;
+        Ok(Service { name, address, url, stop_tx: Some(stop), thread: Some(thread) })
     }
 
     /// Returns whether the service's thread has ended, which means that it has failed.
@@ -76,7 +76,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        drop(self.stop.take());
+        drop(self.stop_tx.take());
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the {} panicked", self.name);
         }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 #[test]
 fn public_listener_requires_authentication_or_opt_in() {
     let with_login = ListenerOptions { has_authentication: true, ..ListenerOptions::default() };
-    let on_purpose = ListenerOptions { allow_insecure: true, ..ListenerOptions::default() };
+    let on_purpose = ListenerOptions { allow_unauthenticated_remote: true, ..ListenerOptions::default() };
     let loopback = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("a loopback listener should open");
     assert!(!loopback.is_public() && loopback.to_string().starts_with("http://127.0.0.1:"), "{loopback}");
     for other in ["0.0.0.0:0", "[::]:0"] {
@@ -68,7 +68,8 @@ async fn loopback_listener_rejects_non_local_host_or_origin_header() {
             Ok(Some(Credentials::Bearer(token))) => return Response::text(200, token.expose_secret()),
             Ok(None) => {}
         }
-        let body = request.body().await.map(|body| String::from_utf8_lossy(&body).into_owned()).unwrap_or_default();
+        let body =
+            request.read_body().await.map(|body| String::from_utf8_lossy(&body).into_owned()).unwrap_or_default();
         Response::text(200, &format!("{} {} {} {body}", request.method, request.path, request.query))
     };
     let test = async {

@@ -10,18 +10,19 @@
 pub(crate) mod input;
 mod output;
 
-use crate::log_limit::{LogRateLimiter, sanitize};
+use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
 use crate::pool::BufferPool;
 use crate::request_memory::RequestReservation;
 use crate::response_memory::ResponseReservation;
 use crate::service::{
-    BlockingReply, ClientSoftware, ConnContext, ConnectionThrottle, OutgoingResponse, Peer, Pending, Reply, Service,
+    BlockingReply, ClientSoftware, ConnContext, ConnectionThrottle, DeferredResponse, OutgoingResponse, Peer, Reply,
+    Service,
 };
 use crate::shutdown::Shutdown;
 use crate::transport::Transport;
 use input::{CONTENDED_GRACE_PERIOD, ReceiveBuffer, ReceiveOutcome};
-use output::{Output, SendOutcome};
+use output::{SendOutcome, SendQueue};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -60,7 +61,7 @@ impl<S: Service> ConnectionResources<S> {
 }
 
 /// Why a connection ends.
-enum End {
+enum CloseReason {
     /// Closed by the peer, the network or our own shutdown. Nothing is logged.
     Normal,
     /// Closed for a reason that is logged for the operator.
@@ -70,7 +71,7 @@ enum End {
 /// An entry in the connection's response queue, which keeps responses in request order.
 enum ResponseSlot {
     Ready(OutgoingResponse),
-    Waiting(Pending),
+    Waiting(DeferredResponse),
     Close(String),
 }
 
@@ -99,19 +100,19 @@ struct Connection<S: Service> {
     cx: ConnContext<S::Session>,
     resources: ConnectionResources<S>,
     input: ReceiveBuffer<Rc<BufferPool>>,
-    replies: VecDeque<ResponseSlot>,
+    response_slots: VecDeque<ResponseSlot>,
     /// The pending reply to a request that later requests depend on. No further frames are handled until it resolves.
     blocking_reply: Option<BlockingReply>,
     /// Wire size of the ready responses in `replies`, in bytes.
     ready_bytes: usize,
     /// Memory used by the ready responses in `replies`, in bytes.
     ready_memory_bytes: usize,
-    output: Output,
+    output: SendQueue,
     unsent_reservation: ResponseReservation,
     time_budget: FrameTimeBudget,
-    last_active: Instant,
+    last_active_at: Instant,
     /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
-    closing: bool,
+    is_closing: bool,
     /// The end of the current quota throttle, during which nothing is read.
     throttle_timer: Option<Pin<Box<Sleep>>>,
 }
@@ -138,15 +139,15 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         },
         resources,
         input,
-        replies: VecDeque::new(),
+        response_slots: VecDeque::new(),
         blocking_reply: None,
         ready_bytes: 0,
         ready_memory_bytes: 0,
-        output: Output::default(),
+        output: SendQueue::default(),
         unsent_reservation,
         time_budget: FrameTimeBudget::default(),
-        last_active: Instant::now(),
-        closing: false,
+        last_active_at: Instant::now(),
+        is_closing: false,
         throttle_timer: None,
     };
     let mut ending = pin!(shutdown.wait_started());
@@ -160,17 +161,19 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
             ending_seen = true;
-            connection.closing = true;
+            connection.is_closing = true;
         }
         let turned = connection.poll_connection(cx);
-        connection.unsent_reservation.set(connection.output.memory_bytes() + connection.ready_memory_bytes);
+        connection
+            .unsent_reservation
+            .set_reserved_bytes(connection.output.memory_bytes() + connection.ready_memory_bytes);
         match turned {
             Poll::Ready(end) => Poll::Ready(end),
             Poll::Pending => connection.poll_idle(cx, idle.as_mut()),
         }
     })
     .await;
-    if let End::Abnormal(reason) = end {
+    if let CloseReason::Abnormal(reason) = end {
         connection.log_close(&reason);
     }
     std::future::poll_fn(|cx| {
@@ -217,7 +220,7 @@ async fn linger(stream: &TcpStream) {
 
 impl<S: Service> Connection<S> {
     /// Runs until all work is blocked or the connection should yield.
-    fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+    fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.time_budget = FrameTimeBudget::default();
         let mut should_yield = false;
         for _ in 0..IO_ROUNDS_BEFORE_YIELD {
@@ -234,17 +237,19 @@ impl<S: Service> Connection<S> {
             }
             match self.output.send(&mut self.transport, &*self.resources.service, cx) {
                 Ok(SendOutcome::NoProgress) => {}
-                Ok(SendOutcome::Sent { bytes, ends_slice }) => {
-                    self.resources.options.observer.bytes_out(bytes);
-                    self.last_active = Instant::now();
-                    (progress, should_yield) = (true, should_yield || ends_slice);
+                Ok(SendOutcome::Sent { bytes, completes_file_slice }) => {
+                    self.resources.options.observer.bytes_sent(bytes);
+                    self.last_active_at = Instant::now();
+                    (progress, should_yield) = (true, should_yield || completes_file_slice);
                 }
-                Err(reason) => return Poll::Ready(reason.map_or(End::Normal, End::Abnormal)),
+                Err(reason) => return Poll::Ready(reason.map_or(CloseReason::Normal, CloseReason::Abnormal)),
             }
             if self.output.is_empty() && !self.transport.has_buffered_output() {
-                match self.replies.front() {
+                match self.response_slots.front() {
                     Some(ResponseSlot::Close(_)) => return Poll::Ready(self.take_close_reason()),
-                    None if self.closing && self.blocking_reply.is_none() => return Poll::Ready(End::Normal),
+                    None if self.is_closing && self.blocking_reply.is_none() => {
+                        return Poll::Ready(CloseReason::Normal);
+                    }
                     _ => {}
                 }
             }
@@ -261,18 +266,18 @@ impl<S: Service> Connection<S> {
         Poll::Pending
     }
 
-    fn take_close_reason(&mut self) -> End {
-        match self.replies.pop_front() {
-            Some(ResponseSlot::Close(reason)) => End::Abnormal(reason),
-            _ => End::Normal,
+    fn take_close_reason(&mut self) -> CloseReason {
+        match self.response_slots.pop_front() {
+            Some(ResponseSlot::Close(reason)) => CloseReason::Abnormal(reason),
+            _ => CloseReason::Normal,
         }
     }
 
     fn can_accept_frames(&self) -> bool {
-        let unsent = self.output.wire_len() + self.ready_bytes;
-        !self.closing
+        let unsent = self.output.unsent_bytes() + self.ready_bytes;
+        !self.is_closing
             && self.blocking_reply.is_none()
-            && self.replies.len() < self.resources.options.max_pipelined
+            && self.response_slots.len() < self.resources.options.max_pipelined_responses
             && unsent < self.resources.options.max_response_bytes
             // A connection with no unsent responses may always accept a request, even if other connections have
             // exhausted the shared response memory.
@@ -286,7 +291,7 @@ impl<S: Service> Connection<S> {
 
     #[cold]
     fn poll_mute(&mut self, cx: &mut Context<'_>) -> bool {
-        if let Some(until) = self.cx.throttle.take() {
+        if let Some(until) = self.cx.throttle.take_deadline() {
             self.throttle_timer = Some(Box::pin(tokio::time::sleep_until(until)));
         }
         if self.throttle_timer.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
@@ -296,7 +301,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Handles the buffered frames, and then reads once if more may be accepted. Returns whether it made progress.
-    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         let mut moved = self.poll_blocking_reply(cx);
         moved |= self.handle_frames(cx)?;
         if self.time_budget.is_exhausted || !self.can_accept_frames() || self.is_muted(cx) {
@@ -309,26 +314,26 @@ impl<S: Service> Connection<S> {
             Ok(ReceiveOutcome::WaitingForMemory) if starved_before => {}
             Ok(ReceiveOutcome::WaitingForMemory) => self.resources.options.observer.request_memory_blocked(),
             Ok(ReceiveOutcome::Bytes(bytes)) => {
-                self.resources.options.observer.bytes_in(bytes);
-                self.last_active = Instant::now();
+                self.resources.options.observer.bytes_received(bytes);
+                self.last_active_at = Instant::now();
                 self.handle_frames(cx)?;
                 moved = true;
             }
             Ok(ReceiveOutcome::End) => {
                 // The peer has disconnected: send the ready responses and drop the rest.
-                self.closing = true;
+                self.is_closing = true;
                 self.queue_ready_responses(cx);
-                self.replies.clear();
+                self.response_slots.clear();
                 self.blocking_reply = None;
                 (self.ready_bytes, self.ready_memory_bytes) = (0, 0);
                 moved = true;
             }
-            Err(_) => return Err(End::Normal),
+            Err(_) => return Err(CloseReason::Normal),
         }
         Ok(moved)
     }
 
-    fn handle_frames(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+    fn handle_frames(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         let mut moved = false;
         while self.can_accept_frames()
             && !self.is_muted(cx)
@@ -345,7 +350,7 @@ impl<S: Service> Connection<S> {
             moved = true;
             self.time_budget.frames += 1;
             self.cx.has_next_frame = !self.input.is_drained();
-            let reply = self.resources.service.call(&mut self.cx, self.input.bytes(frame));
+            let reply = self.resources.service.call(&mut self.cx, self.input.frame_bytes(frame));
             self.handle_reply(reply, cx);
             self.input.set_frame_bytes_max(self.resources.request_bytes_max(&self.cx.session));
         }
@@ -387,27 +392,27 @@ impl<S: Service> Connection<S> {
 
     fn enqueue(&mut self, slot: ResponseSlot) {
         if matches!(slot, ResponseSlot::Close(_)) {
-            self.closing = true;
+            self.is_closing = true;
         }
         match slot {
             // A ready response with nothing ahead of it goes straight to the output and counts against the byte limit
             // immediately.
-            ResponseSlot::Ready(outgoing) if self.replies.is_empty() => {
+            ResponseSlot::Ready(outgoing) if self.response_slots.is_empty() => {
                 self.output.push(outgoing, &*self.resources.service)
             }
             ResponseSlot::Ready(outgoing) => {
                 self.ready_bytes += outgoing.wire_len();
                 self.ready_memory_bytes += outgoing.bytes_in_memory();
-                self.replies.push_back(ResponseSlot::Ready(outgoing));
+                self.response_slots.push_back(ResponseSlot::Ready(outgoing));
             }
-            slot => self.replies.push_back(slot),
+            slot => self.response_slots.push_back(slot),
         }
     }
 
     /// Moves the ready responses to the output, in order. Returns whether any were moved.
     fn queue_ready_responses(&mut self, cx: &mut Context<'_>) -> bool {
         let mut moved = false;
-        while let Some(slot) = self.replies.front_mut() {
+        while let Some(slot) = self.response_slots.front_mut() {
             let outgoing = match slot {
                 ResponseSlot::Close(_) => break,
                 ResponseSlot::Ready(outgoing) => {
@@ -420,12 +425,12 @@ impl<S: Service> Connection<S> {
                     Poll::Ready(Some(outgoing)) => outgoing,
                     Poll::Ready(None) => {
                         *slot = ResponseSlot::Close("a response was abandoned".to_owned());
-                        self.closing = true;
+                        self.is_closing = true;
                         break;
                     }
                 },
             };
-            self.replies.pop_front();
+            self.response_slots.pop_front();
             self.output.push(outgoing, &*self.resources.service);
             moved = true;
         }
@@ -434,9 +439,9 @@ impl<S: Service> Connection<S> {
 
     /// Closes the connection if it has been idle for too long, or if its peer is too slow while holding memory that
     /// other connections need. A connection does not count as idle while the service is preparing a response for it.
-    fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<End> {
+    fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<CloseReason> {
         let idle_max = self.resources.options.idle_max;
-        let hold_deadline = self.memory_hold_deadline();
+        let hold_deadline = self.slow_peer_deadline();
         if hold_deadline.is_some_and(|hold_deadline| idle_max.is_none() || hold_deadline < idle.deadline()) {
             idle.as_mut().reset(hold_deadline.unwrap_or_else(Instant::now));
         } else if idle_max.is_none() {
@@ -446,16 +451,16 @@ impl<S: Service> Connection<S> {
             let now = Instant::now();
             if let Some(reason) = self.slow_close_reason(now) {
                 self.resources.options.observer.slow_request_closed();
-                return Poll::Ready(End::Abnormal(reason.to_owned()));
+                return Poll::Ready(CloseReason::Abnormal(reason.to_owned()));
             }
             // Schedule another check even if no other connection needs this connection's memory now, because one may
             // start waiting for it later.
             let hold_deadline =
-                self.memory_hold_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
+                self.slow_peer_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
             if deadline.is_some_and(|deadline| deadline <= now) {
                 tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
-                return Poll::Ready(End::Normal);
+                return Poll::Ready(CloseReason::Normal);
             }
             let Some(next) = hold_deadline.into_iter().chain(deadline).min() else { return Poll::Pending };
             idle.as_mut().reset(next);
@@ -465,20 +470,20 @@ impl<S: Service> Connection<S> {
 
     /// Returns the time at which this connection is closed for being too slow if other connections need the memory that
     /// it holds.
-    fn memory_hold_deadline(&self) -> Option<Instant> {
-        self.input.memory_hold_deadline().into_iter().chain(self.peer_read_deadline()).min()
+    fn slow_peer_deadline(&self) -> Option<Instant> {
+        self.input.slow_peer_deadline().into_iter().chain(self.peer_read_deadline()).min()
     }
 
     /// Returns the time by which the peer must read some of its pending responses. Responses that are queued behind an
     /// unfinished response are ignored, because the peer cannot read them yet.
     fn peer_read_deadline(&self) -> Option<Instant> {
-        (self.output.memory_bytes() > 0).then(|| self.last_active + CONTENDED_GRACE_PERIOD)
+        (self.output.memory_bytes() > 0).then(|| self.last_active_at + CONTENDED_GRACE_PERIOD)
     }
 
     /// Returns the reason to close the connection if it has held contended memory for too long.
     fn slow_close_reason(&self, now: Instant) -> Option<&'static str> {
         let is_over = |until: Option<Instant>| until.is_some_and(|until| until <= now);
-        if is_over(self.input.memory_hold_deadline()) && self.input.is_memory_contended() {
+        if is_over(self.input.slow_peer_deadline()) && self.input.is_memory_contended() {
             return Some(
                 "a request arrived too slowly while other connections were waiting for memory (queued.max.request.bytes)",
             );
@@ -488,15 +493,15 @@ impl<S: Service> Connection<S> {
     }
 
     fn idle_deadline(&self, now: Instant, idle_max: Duration) -> Instant {
-        let waiting = !self.replies.is_empty() && self.output.is_empty();
-        let deadline = if waiting { now + idle_max } else { self.last_active + idle_max };
+        let waiting = !self.response_slots.is_empty() && self.output.is_empty();
+        let deadline = if waiting { now + idle_max } else { self.last_active_at + idle_max };
         self.input.frame_deadline(idle_max).map_or(deadline, |slow| slow.min(deadline))
     }
 
     fn log_close(&self, reason: &str) {
         if let Some(suppressed) = self.resources.log.admit(Instant::now()) {
             let peer = &self.cx.peer;
-            tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: {}", sanitize(reason));
+            tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: {}", sanitize_for_log(reason));
         }
     }
 }

@@ -45,8 +45,8 @@ pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use request_memory::RequestMemory;
 pub use response_memory::ResponseMemory;
 pub use service::{
-    BlockingReply, ClientSoftware, ConnContext, ConnectionThrottle, FileRange, FileSplice, NoObserver, Observer,
-    OffloadedSend, OutgoingResponse, Peer, PrefetchFuture, Reply, SendFile, Service,
+    BlockingReply, ClientSoftware, ConnContext, ConnectionObserver, ConnectionThrottle, FileRange, FileSplice,
+    NoObserver, OffloadedSend, OutgoingResponse, Peer, PrefetchFuture, Reply, SendFile, Service,
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
 pub use timers::TimerPool;

@@ -4,7 +4,7 @@
 //! are spread evenly.
 
 use crate::connection::{self, ConnectionResources};
-use crate::log_limit::{LogRateLimiter, sanitize};
+use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
 use crate::pool::BufferPool;
 use crate::quotas::ConnectionPermit;
@@ -49,7 +49,7 @@ impl Listener {
     ///
     /// Returns the error of bind(2) or listen(2).
     pub fn bind(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
-        let listener = Listener::reserve(address, options)?;
+        let listener = Listener::bind_without_listening(address, options)?;
         listener.listen_handle()?.listen()?;
         Ok(listener)
     }
@@ -58,7 +58,7 @@ impl Listener {
     ///
     /// # Errors
     /// Returns the error of bind(2).
-    pub fn reserve(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
+    pub fn bind_without_listening(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             // Like Java's sockets, accept both IPv4 and IPv6 regardless of the system default.
@@ -74,16 +74,16 @@ impl Listener {
         Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
     }
 
-    /// Calls [`Listener::reserve`] for all addresses: IPv6 and IPv4, or only IPv4 if IPv6 is unavailable.
+    /// Calls [`Listener::bind_without_listening`] for all addresses: IPv6 and IPv4, or only IPv4 if IPv6 is unavailable.
     ///
     /// # Errors
     ///
     /// Returns the error of bind(2).
-    pub fn reserve_wildcard(port: u16, options: ListenerOptions) -> io::Result<Listener> {
+    pub fn bind_wildcard_without_listening(port: u16, options: ListenerOptions) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
-        match Listener::reserve(both, options.clone()) {
+        match Listener::bind_without_listening(both, options.clone()) {
             Err(error) if is_ipv6_unavailable(&error) => {
-                Listener::reserve((Ipv4Addr::UNSPECIFIED, port).into(), options)
+                Listener::bind_without_listening((Ipv4Addr::UNSPECIFIED, port).into(), options)
             }
             bound => bound,
         }
@@ -120,7 +120,7 @@ impl Listener {
             |incoming| ConnectionLoop { incoming, options: Arc::clone(&self.options), log: Arc::clone(&log) };
         let loops = receivers.into_iter().map(connection_loop).collect();
         let Self { socket, options, congestion_control } = self;
-        (Acceptor { socket, options, loops: senders, log, congestion_control }, loops)
+        (Acceptor { socket, options, loop_senders: senders, log, congestion_control }, loops)
     }
 }
 
@@ -151,7 +151,7 @@ struct AcceptedConnection {
 pub struct Acceptor {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    loops: Vec<mpsc::Sender<AcceptedConnection>>,
+    loop_senders: Vec<mpsc::Sender<AcceptedConnection>>,
     log: Arc<LogRateLimiter>,
     congestion_control: Option<Arc<[u8]>>,
 }
@@ -248,7 +248,7 @@ impl Acceptor {
         }
         let listener = Arc::clone(&self.options.name);
         let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
-        let target = &self.loops[loop_index % self.loops.len()];
+        let target = &self.loop_senders[loop_index % self.loop_senders.len()];
         target
             .send(AcceptedConnection { stream, peer, permit })
             .await
@@ -263,8 +263,8 @@ impl Acceptor {
 }
 
 fn next_connection_id() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+    static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(1);
+    NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Runs the connections that the acceptor assigns to one event loop, on a current-thread runtime.
@@ -284,16 +284,16 @@ impl ConnectionLoop {
         let deadline = loop {
             tokio::select! {
                 deadline = shutdown.wait_started() => break deadline,
-                Some(ended) = tasks.join_next(), if !tasks.is_empty() => report(ended),
+                Some(ended) = tasks.join_next(), if !tasks.is_empty() => log_task_panic(ended),
                 accepted = self.incoming.recv() => match accepted {
-                    Some(accepted) => self.start(accepted, &service, &pool, &signal, &mut tasks),
+                    Some(accepted) => self.spawn_connection(accepted, &service, &pool, &signal, &mut tasks),
                     None => break shutdown.wait_started().await,
                 },
             }
         };
         let drained = async {
             while let Some(ended) = tasks.join_next().await {
-                report(ended);
+                log_task_panic(ended);
             }
         };
         if tokio::time::timeout_at(deadline, drained).await.is_err() {
@@ -302,7 +302,7 @@ impl ConnectionLoop {
         }
     }
 
-    fn start<S: Service>(
+    fn spawn_connection<S: Service>(
         &self,
         accepted: AcceptedConnection,
         service: &Rc<S>,
@@ -362,14 +362,14 @@ async fn tls_handshake<S>(
         }
         Err(error) => {
             if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
-                tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", sanitize(&error.to_string()));
+                tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", sanitize_for_log(&error.to_string()));
             }
             None
         }
     }
 }
 
-fn report(ended: Result<(), tokio::task::JoinError>) {
+fn log_task_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {

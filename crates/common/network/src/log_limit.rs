@@ -4,45 +4,45 @@ use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 const LINES_PER_WINDOW: u32 = 10;
-const WINDOW: Duration = Duration::from_secs(1);
+const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum number of characters logged from a peer's text.
 const MAX_TEXT_CHARS: usize = 256;
 
 #[derive(Debug)]
-struct Window {
+struct RateLimitWindow {
     start: Option<Instant>,
     lines: u32,
-    suppressed: u64,
+    suppressed_lines: u64,
 }
 
 /// The log rate limiter of one listener.
 #[derive(Debug)]
-pub(crate) struct LogRateLimiter(Mutex<Window>);
+pub(crate) struct LogRateLimiter(Mutex<RateLimitWindow>);
 
 impl LogRateLimiter {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Window { start: None, lines: 0, suppressed: 0 }))
+        Self(Mutex::new(RateLimitWindow { start: None, lines: 0, suppressed_lines: 0 }))
     }
 
     /// Returns `None` if the line must be suppressed, or else the number of lines suppressed since the last one.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
-        if window.start.is_none_or(|start| now.duration_since(start) >= WINDOW) {
+        if window.start.is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW) {
             window.start = Some(now);
             window.lines = 0;
         }
         if window.lines >= LINES_PER_WINDOW {
-            window.suppressed += 1;
+            window.suppressed_lines += 1;
             return None;
         }
         window.lines += 1;
-        Some(std::mem::take(&mut window.suppressed))
+        Some(std::mem::take(&mut window.suppressed_lines))
     }
 }
 
 /// Escapes and truncates text that may contain bytes sent by a peer, so that it is safe to log (S15 in
 /// docs/internals/attacks.md).
-pub(crate) fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize_for_log(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).flat_map(char::escape_debug).collect()
 }
 
@@ -57,13 +57,13 @@ mod tests {
         let start = Instant::now();
         let written = (0..1000).filter(|_| limit.admit(start).is_some()).count();
         assert_eq!(written, 10);
-        assert_eq!(limit.admit(start + WINDOW), Some(990));
+        assert_eq!(limit.admit(start + RATE_LIMIT_WINDOW), Some(990));
     }
 
     /// Covers attack S15 of `docs/internals/attacks.md`.
     #[test]
     fn peer_text_is_escaped_and_truncated_for_logging() {
-        assert_eq!(sanitize("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
-        assert_eq!(sanitize(&"x".repeat(40_000)).len(), MAX_TEXT_CHARS);
+        assert_eq!(sanitize_for_log("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
+        assert_eq!(sanitize_for_log(&"x".repeat(40_000)).len(), MAX_TEXT_CHARS);
     }
 }

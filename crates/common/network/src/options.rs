@@ -3,7 +3,7 @@
 use crate::quotas::ConnectionQuotas;
 use crate::request_memory::RequestMemory;
 use crate::response_memory::ResponseMemory;
-use crate::service::{NoObserver, Observer};
+use crate::service::{ConnectionObserver, NoObserver};
 use crate::transport::tls::TlsServer;
 use std::sync::Arc;
 use tokio::time::Duration;
@@ -27,7 +27,7 @@ pub struct ListenerOptions {
     /// `connections.max.idle.ms`. `None` disables the timeout.
     pub idle_max: Option<Duration>,
     /// Maximum number of unsent responses per connection. Reading pauses at this limit.
-    pub max_pipelined: usize,
+    pub max_pipelined_responses: usize,
     /// Maximum size of one connection's ready responses, in bytes. Reading pauses at this limit.
     pub max_response_bytes: usize,
     /// The memory for the ready responses of all connections, shared by the listeners of a node.
@@ -40,7 +40,7 @@ pub struct ListenerOptions {
     /// Connection counts and limits, shared by the listeners of a node.
     pub quotas: Arc<ConnectionQuotas>,
     /// Receives connection events for metrics.
-    pub observer: Arc<dyn Observer>,
+    pub observer: Arc<dyn ConnectionObserver>,
 }
 
 impl ListenerOptions {
@@ -54,7 +54,7 @@ impl ListenerOptions {
             request_bytes_max: REQUEST_BYTES_MAX,
             request_memory: RequestMemory::new(2 * REQUEST_BYTES_MAX),
             idle_max: Some(Duration::from_secs(600)),
-            max_pipelined: 256,
+            max_pipelined_responses: 256,
             max_response_bytes: 1024 * 1024,
             response_memory: ResponseMemory::new(2 * REQUEST_BYTES_MAX),
             receive_buffer_bytes: None,

@@ -41,13 +41,13 @@ impl Pool for NoPool {
 
 /// The idle buffers of one event loop.
 #[derive(Debug, Default)]
-pub(crate) struct BufferPool(RefCell<Idle>);
+pub(crate) struct BufferPool(RefCell<IdleBuffers>);
 
 #[derive(Debug, Default)]
-struct Idle {
+struct IdleBuffers {
     /// Buffers of exactly [`BUFFER_BYTES`], which suffice for small requests and are not charged to the memory budget.
-    small: Vec<Vec<u8>>,
-    large: Vec<Vec<u8>>,
+    small_buffers: Vec<Vec<u8>>,
+    large_buffers: Vec<Vec<u8>>,
     bytes: usize,
 }
 
@@ -55,7 +55,7 @@ impl Pool for Rc<BufferPool> {
     /// Returns the most recently used buffer of the size class, which is likely still in the CPU cache.
     fn acquire(&self, min_capacity: usize) -> Vec<u8> {
         let idle = &mut *self.0.borrow_mut();
-        let kind = if min_capacity > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };
+        let kind = if min_capacity > BUFFER_BYTES { &mut idle.large_buffers } else { &mut idle.small_buffers };
         match kind.pop() {
             Some(buffer) => {
                 idle.bytes -= buffer.capacity();
@@ -71,7 +71,7 @@ impl Pool for Rc<BufferPool> {
         if (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&bytes) && idle.bytes + bytes <= MAX_POOL_BYTES {
             buffer.clear();
             idle.bytes += bytes;
-            let kind = if bytes > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };
+            let kind = if bytes > BUFFER_BYTES { &mut idle.large_buffers } else { &mut idle.small_buffers };
             kind.push(buffer);
         }
     }

@@ -62,7 +62,7 @@ struct ConnectionCounts {
     per_ip: BTreeMap<IpAddr, usize>,
     /// The connection creation rate in total, and for each address that has a quota.
     rate: Rate,
-    rates: BTreeMap<IpAddr, Rate>,
+    creation_rates_by_ip: BTreeMap<IpAddr, Rate>,
 }
 
 impl ConnectionQuotas {
@@ -81,7 +81,7 @@ impl ConnectionQuotas {
 
     /// Returns the number of open connections.
     #[must_use]
-    pub fn total(&self) -> usize {
+    pub fn connection_count(&self) -> usize {
         self.counts.lock().total
     }
 
@@ -137,10 +137,10 @@ impl ConnectionQuotas {
 
 impl ConnectionCounts {
     fn creation_rate(&mut self, now: Monotonic, window: Window, ip: IpAddr) -> &mut Rate {
-        if self.rates.len() >= MAX_TRACKED_IPS {
-            self.rates.retain(|_, rate| !rate.is_idle(now, window));
+        if self.creation_rates_by_ip.len() >= MAX_TRACKED_IPS {
+            self.creation_rates_by_ip.retain(|_, rate| !rate.is_idle(now, window));
         }
-        self.rates.entry(ip).or_default()
+        self.creation_rates_by_ip.entry(ip).or_default()
     }
 }
 

@@ -7,7 +7,7 @@
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
 //! Waiting cannot deadlock. While any connection waits, the connections that hold memory must keep receiving at a
-//! minimum rate or be closed (see `ReceiveBuffer::memory_hold_deadline`). If all connections that hold memory are
+//! minimum rate or be closed (see `ReceiveBuffer::slow_peer_deadline`). If all connections that hold memory are
 //! themselves waiting, the first one in the queue may exceed the limit until its frame is complete. Only one connection
 //! may do so at a time. Total usage is therefore at most the limit, plus one frame, plus `BUFFER_BYTES` per connection.
 
@@ -28,13 +28,13 @@ type WaitQueuePosition = (bool, u64);
 #[derive(Debug)]
 pub struct RequestMemory {
     limit: usize,
-    state: Mutex<State>,
+    state: Mutex<RequestMemoryState>,
     /// The length of the wait queue, duplicated here so that it can be read without the lock.
     waiter_count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RequestMemoryState {
     used_bytes: usize,
     /// Number of connections that hold memory and are not waiting for more.
     active: usize,
@@ -61,7 +61,7 @@ impl RequestMemory {
         self.waiter_count.load(Ordering::Relaxed)
     }
 
-    fn wake_first_waiter(&self, state: &State) {
+    fn wake_first_waiter(&self, state: &RequestMemoryState) {
         self.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
         if let Some(first) = state.waiters.values().next() {
             first.wake_by_ref();
@@ -147,7 +147,7 @@ impl RequestReservation {
         ReserveOutcome::Unavailable
     }
 
-    fn acquire(&mut self, memory: &RequestMemory, state: &mut State, more: usize) {
+    fn acquire(&mut self, memory: &RequestMemory, state: &mut RequestMemoryState, more: usize) {
         if let Some(position) = self.queue_position.take() {
             state.waiters.remove(&position);
             state.active += 1;

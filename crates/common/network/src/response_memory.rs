@@ -55,7 +55,7 @@ impl ResponseReservation {
     }
 
     /// Sets this connection's usage to `bytes`.
-    pub(crate) fn set(&mut self, bytes: usize) {
+    pub(crate) fn set_reserved_bytes(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::Relaxed);
         } else if bytes < self.bytes {
@@ -67,6 +67,6 @@ impl ResponseReservation {
 
 impl Drop for ResponseReservation {
     fn drop(&mut self) {
-        self.set(0);
+        self.set_reserved_bytes(0);
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 const MAX_THROTTLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// A future that resolves to a response that is not ready yet. If it resolves to `None`, the connection is closed.
-pub type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
+pub type DeferredResponse = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A future that resolves to the reply to a request. The connection handles no later requests until it resolves.
 pub type BlockingReply = Pin<Box<dyn Future<Output = Reply>>>;
@@ -102,7 +102,7 @@ impl ConnectionThrottle {
 
     /// Returns and clears the time at which the throttle ends. Returns `None` if no throttle was set since the last
     /// call.
-    pub(crate) fn take(&self) -> Option<Instant> {
+    pub(crate) fn take_deadline(&self) -> Option<Instant> {
         self.0.take()
     }
 
@@ -135,7 +135,7 @@ pub enum Reply {
     /// The response will be ready later. The future is polled once immediately, and not again until all earlier
     /// responses have been sent. Nothing outside this connection may therefore depend on its progress. The future is
     /// dropped when the connection closes.
-    Deferred(Pending),
+    Deferred(DeferredResponse),
     /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
     /// It must resolve quickly.
     Blocking(BlockingReply),
@@ -266,7 +266,7 @@ pub trait SendFile: fmt::Debug + Send + Sync {
 }
 
 /// Receives connection events for metrics. It is called on the connection's loop and must not block.
-pub trait Observer: Send + Sync {
+pub trait ConnectionObserver: Send + Sync {
     /// Called when a connection has been accepted and assigned to a loop.
     fn connection_opened(&self, listener: &str) {
         let _ = listener;
@@ -284,11 +284,11 @@ pub trait Observer: Send + Sync {
     /// Called when a connection is closed for sending or reading too slowly while holding memory that others need.
     fn slow_request_closed(&self) {}
     /// Called when bytes have been received.
-    fn bytes_in(&self, bytes: usize) {
+    fn bytes_received(&self, bytes: usize) {
         let _ = bytes;
     }
     /// Called when bytes have been sent.
-    fn bytes_out(&self, bytes: usize) {
+    fn bytes_sent(&self, bytes: usize) {
         let _ = bytes;
     }
 }
@@ -297,4 +297,4 @@ pub trait Observer: Send + Sync {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoObserver;
 
-impl Observer for NoObserver {}
+impl ConnectionObserver for NoObserver {}

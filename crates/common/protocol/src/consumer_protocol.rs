@@ -27,7 +27,7 @@ pub fn version(bytes: &[u8]) -> Result<i16, DecodeError> {
 ///
 /// Fails if the bytes are not a valid subscription.
 pub fn subscription(metadata: &[u8]) -> Result<ConsumerProtocolSubscription<'_>, DecodeError> {
-    read(metadata)
+    decode_version_prefixed(metadata)
 }
 
 /// Decodes an assignment, including the user data that only client-side assignors understand. A member without an
@@ -37,7 +37,7 @@ pub fn subscription(metadata: &[u8]) -> Result<ConsumerProtocolSubscription<'_>,
 ///
 /// Fails if the bytes are not a valid assignment.
 pub fn assignment(assignment: &[u8]) -> Result<ConsumerProtocolAssignment<'_>, DecodeError> {
-    read(assignment)
+    decode_version_prefixed(assignment)
 }
 
 /// Encodes a subscription in `version`, or in the latest known version if `version` is newer.
@@ -46,7 +46,7 @@ pub fn assignment(assignment: &[u8]) -> Result<ConsumerProtocolAssignment<'_>, D
 ///
 /// Fails if a string or array is too long for its length field, or if the version is negative.
 pub fn subscription_bytes(value: &ConsumerProtocolSubscription<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
-    write(value, version)
+    encode_version_prefixed(value, version)
 }
 
 /// Encodes an assignment in `version`, or in the latest known version if `version` is newer.
@@ -55,7 +55,7 @@ pub fn subscription_bytes(value: &ConsumerProtocolSubscription<'_>, version: i16
 ///
 /// Fails if a string or array is too long for its length field, or if the version is negative.
 pub fn assignment_bytes(value: &ConsumerProtocolAssignment<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
-    write(value, version)
+    encode_version_prefixed(value, version)
 }
 
 /// Returns the topics of a subscription. Reads only the version 0 fields, so it works for any version.
@@ -85,13 +85,13 @@ pub fn assigned_partitions(assignment: &[u8]) -> Result<Vec<(String, Vec<i32>)>,
     Ok(assignment.assigned_partitions.into_iter().map(|entry| (entry.topic.into_owned(), entry.partitions)).collect())
 }
 
-fn read<'a, M: Message + Decode<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
+fn decode_version_prefixed<'a, M: Message + Decode<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().and_then(check_version)?;
     M::decode(&mut reader, version.min(M::MAX_VERSION))
 }
 
-fn write<M: Message + Encode>(value: &M, version: i16) -> Result<Vec<u8>, EncodeError> {
+fn encode_version_prefixed<M: Message + Encode>(value: &M, version: i16) -> Result<Vec<u8>, EncodeError> {
     let version = version.min(M::MAX_VERSION);
     let mut writer = Writer::default();
     writer.buf.extend(version.to_be_bytes());

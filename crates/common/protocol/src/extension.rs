@@ -4,11 +4,11 @@
 /// The tag for a group's rebalance history. To ask for the history, set the tag with an empty value in a DescribeGroups
 /// or ConsumerGroupDescribe request. Each group in the response then has the tag with a JSON list of its recent
 /// rebalances, oldest first. If the tag is missing from the response, the broker does not keep a history.
-pub const REBALANCE_HISTORY: u32 = 10_000;
+pub const REBALANCE_HISTORY_TAG: u32 = 10_000;
 
 /// The tag that marks a partition in a DescribeLogDirs response as uncleanable: its log is corrupt and will not be
 /// compacted until the next restart. The value is empty.
-pub const UNCLEANABLE: u32 = 10_001;
+pub const UNCLEANABLE_TAG: u32 = 10_001;
 
 /// The tag for group lag reports. docs/internals/groups.md describes the JSON fields. The meaning depends on the
 /// message:
@@ -26,4 +26,4 @@ pub const GROUP_LAG: u32 = 10_002;
 /// A request with an empty value queries the identity, and a request with any other value changes it. The response
 /// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. This does not
 /// escalate privileges, because a principal with ALTER can already create any ACL.
-pub const IDENTITY: u32 = 10_003;
+pub const IDENTITY_TAG: u32 = 10_003;

@@ -27,7 +27,7 @@ impl<'a> BatchView<'a> {
         let header = BatchHeader::parse(bytes)?;
         match bytes.split_at_checked(header.size) {
             Some((bytes, rest)) => Ok((BatchView { header, bytes }, rest)),
-            None => Err(BatchError::Truncated { needed: header.size, available: bytes.len() }),
+            None => Err(BatchError::Truncated { needed_bytes: header.size, available_bytes: bytes.len() }),
         }
     }
 

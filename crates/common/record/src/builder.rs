@@ -190,8 +190,8 @@ impl BatchBuilder {
         bytes.resize(BATCH_OVERHEAD, 0);
         scratch.compress(options.compression, &self.records, &mut bytes);
         let mut attributes = options.compression.codec as i16;
-        attributes |= if options.transactional { attribute::TRANSACTIONAL } else { 0 };
-        attributes |= if options.control { attribute::CONTROL } else { 0 };
+        attributes |= if options.transactional { attribute::TRANSACTIONAL_FLAG } else { 0 };
+        attributes |= if options.control { attribute::CONTROL_FLAG } else { 0 };
         let mut header = BatchHeader {
             base_offset: options.base_offset,
             size: bytes.len(),

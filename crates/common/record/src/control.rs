@@ -133,9 +133,14 @@ impl ControlRecord {
 ///
 /// Panics if `records` is empty.
 #[must_use]
-pub fn batch(base_offset: Offset, leader_epoch: LeaderEpoch, now: Timestamp, records: &[ControlRecord]) -> Vec<u8> {
+pub fn build_metadata_control_batch(
+    base_offset: Offset,
+    leader_epoch: LeaderEpoch,
+    now: Timestamp,
+    records: &[ControlRecord],
+) -> Vec<u8> {
     let options = BatchOptions { base_offset, leader_epoch, control: true, ..BatchOptions::default() };
-    build(options, now, records)
+    build_control_batch(options, now, records)
 }
 
 /// Builds the marker batch that ends a transaction in a partition. `record` is [`ControlRecord::Abort`] or
@@ -149,10 +154,10 @@ pub fn end_txn_batch(
 ) -> Vec<u8> {
     let options =
         BatchOptions { producer_id, producer_epoch, transactional: true, control: true, ..BatchOptions::default() };
-    build(options, now, std::slice::from_ref(record))
+    build_control_batch(options, now, std::slice::from_ref(record))
 }
 
-fn build(options: BatchOptions, timestamp: Timestamp, records: &[ControlRecord]) -> Vec<u8> {
+fn build_control_batch(options: BatchOptions, timestamp: Timestamp, records: &[ControlRecord]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for record in records {
         let (key, value) = (record.control_type().key(), record.encode_value());
@@ -216,7 +221,7 @@ impl LeaderChange {
         out.i16(self.version);
         out.i32(self.leader.0);
         for list in [&self.voters, &self.granting] {
-            out.count(list.len());
+            out.put_compact_len(list.len());
             for voter in list {
                 out.i32(voter.node.0);
                 if self.version >= 1 {
@@ -235,19 +240,19 @@ impl LeaderChange {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<LeaderChange, MalformedControlRecord> {
-        Self::read(&mut Cursor(bytes)).ok_or(MalformedControlRecord(ControlType::LeaderChange))
+        Self::read(&mut FlexibleDecoder(bytes)).ok_or(MalformedControlRecord(ControlType::LeaderChange))
     }
 
-    fn read(from: &mut Cursor<'_>) -> Option<LeaderChange> {
+    fn read(from: &mut FlexibleDecoder<'_>) -> Option<LeaderChange> {
         let version = from.i16().filter(|version| (0..=1).contains(version))?;
         let leader = NodeId(from.i32()?);
         let mut list = || {
-            let count = from.count()?;
+            let count = from.read_compact_len()?;
             (0..count)
                 .map(|_| {
                     let node = NodeId(from.i32()?);
                     let directory_id = if version >= 1 { from.uuid()? } else { Uuid::ZERO };
-                    from.tags()?;
+                    from.skip_tagged_fields()?;
                     Some(LeaderVoter { node, directory_id })
                 })
                 .collect::<Option<Vec<_>>>()
@@ -280,7 +285,7 @@ impl SnapshotHeader {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<SnapshotHeader, MalformedControlRecord> {
-        let mut from = Cursor(bytes);
+        let mut from = FlexibleDecoder(bytes);
         let read = from.i16().and_then(|_| from.i64());
         let timestamp = read.ok_or(MalformedControlRecord(ControlType::SnapshotHeader))?;
         Ok(SnapshotHeader { last_contained_log_timestamp: Timestamp(timestamp) })
@@ -323,7 +328,7 @@ impl KRaftVersion {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControlRecord> {
-        let mut from = Cursor(bytes);
+        let mut from = FlexibleDecoder(bytes);
         let level = from.i16().and_then(|_| from.i16());
         Ok(KRaftVersion { level: level.ok_or(MalformedControlRecord(ControlType::KRaftVersion))? })
     }
@@ -368,11 +373,11 @@ impl Voters {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = FlexibleEncoder::default();
         out.i16(0);
-        out.count(self.voters.len());
+        out.put_compact_len(self.voters.len());
         for voter in &self.voters {
             out.i32(voter.node.0);
             out.uuid(voter.directory_id);
-            out.count(voter.endpoints.len());
+            out.put_compact_len(voter.endpoints.len());
             for endpoint in &voter.endpoints {
                 out.string(&endpoint.name);
                 out.string(&endpoint.host);
@@ -394,23 +399,23 @@ impl Voters {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Voters, MalformedControlRecord> {
-        Self::read(&mut Cursor(bytes)).ok_or(MalformedControlRecord(ControlType::KRaftVoters))
+        Self::read(&mut FlexibleDecoder(bytes)).ok_or(MalformedControlRecord(ControlType::KRaftVoters))
     }
 
-    fn read(from: &mut Cursor<'_>) -> Option<Voters> {
+    fn read(from: &mut FlexibleDecoder<'_>) -> Option<Voters> {
         from.i16()?;
-        let count = from.count()?;
+        let count = from.read_compact_len()?;
         let mut voters = Vec::new();
         for _ in 0..count {
             let (node, directory_id) = (NodeId(from.i32()?), from.uuid()?);
             let mut endpoints = Vec::new();
-            for _ in 0..from.count()? {
+            for _ in 0..from.read_compact_len()? {
                 endpoints.push(VoterEndpoint { name: from.string()?, host: from.string()?, port: from.i16()? as u16 });
-                from.tags()?;
+                from.skip_tagged_fields()?;
             }
             let (min_kraft_version, max_kraft_version) = (from.i16()?, from.i16()?);
-            from.tags()?;
-            from.tags()?;
+            from.skip_tagged_fields()?;
+            from.skip_tagged_fields()?;
             voters.push(Voter { node, directory_id, endpoints, min_kraft_version, max_kraft_version });
         }
         Some(Voters { voters })
@@ -434,7 +439,7 @@ impl FlexibleEncoder {
     fn uuid(&mut self, value: Uuid) {
         self.0.extend_from_slice(&value.to_bytes());
     }
-    fn count(&mut self, len: usize) {
+    fn put_compact_len(&mut self, len: usize) {
         let mut rest = len + 1;
         while rest >= 0x80 {
             self.0.push((rest as u8) | 0x80);
@@ -443,7 +448,7 @@ impl FlexibleEncoder {
         self.0.push(rest as u8);
     }
     fn string(&mut self, text: &str) {
-        self.count(text.len());
+        self.put_compact_len(text.len());
         self.0.extend_from_slice(text.as_bytes());
     }
     fn write_empty_tags(&mut self) {
@@ -451,9 +456,9 @@ impl FlexibleEncoder {
     }
 }
 
-struct Cursor<'a>(&'a [u8]);
+struct FlexibleDecoder<'a>(&'a [u8]);
 
-impl<'a> Cursor<'a> {
+impl<'a> FlexibleDecoder<'a> {
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -483,14 +488,14 @@ impl<'a> Cursor<'a> {
         None
     }
     /// Reads an array length. Each element takes at least one byte, so a length beyond the remaining input is invalid.
-    fn count(&mut self) -> Option<usize> {
+    fn read_compact_len(&mut self) -> Option<usize> {
         self.uvarint()?.checked_sub(1).filter(|&count| count <= self.0.len())
     }
     fn string(&mut self) -> Option<String> {
-        let len = self.count()?;
+        let len = self.read_compact_len()?;
         String::from_utf8(self.take(len)?.to_vec()).ok()
     }
-    fn tags(&mut self) -> Option<()> {
+    fn skip_tagged_fields(&mut self) -> Option<()> {
         for _ in 0..self.uvarint()? {
             self.uvarint()?;
             let size = self.uvarint()?;

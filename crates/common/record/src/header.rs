@@ -17,23 +17,23 @@ pub(crate) const CRC_COVERAGE_START: usize = 21;
 const MAGIC: u8 = 2;
 
 pub(crate) mod attribute {
-    pub(crate) const CODEC: i16 = 0x07;
+    pub(crate) const CODEC_MASK: i16 = 0x07;
     pub(crate) const LOG_APPEND_TIME: i16 = 0x08;
-    pub(crate) const TRANSACTIONAL: i16 = 0x10;
-    pub(crate) const CONTROL: i16 = 0x20;
-    pub(crate) const DELETE_HORIZON: i16 = 0x40;
+    pub(crate) const TRANSACTIONAL_FLAG: i16 = 0x10;
+    pub(crate) const CONTROL_FLAG: i16 = 0x20;
+    pub(crate) const DELETE_HORIZON_FLAG: i16 = 0x40;
 }
 
 /// An error parsing a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The input is shorter than the batch or its header.
-    #[error("truncated batch: need {needed} bytes, but only {available} are available")]
+    #[error("truncated batch: need {needed_bytes} bytes, but only {available_bytes} are available")]
     Truncated {
         /// Bytes required, as far as known.
-        needed: usize,
+        needed_bytes: usize,
         /// Bytes available.
-        available: usize,
+        available_bytes: usize,
     },
     /// The length field is invalid.
     #[error("invalid batch length {0}")]
@@ -107,7 +107,7 @@ impl BatchHeader {
     ///
     /// Fails if the input is too short, the length is invalid or the message format is not 2.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-        let short = BatchError::Truncated { needed: BATCH_OVERHEAD, available: bytes.len() };
+        let short = BatchError::Truncated { needed_bytes: BATCH_OVERHEAD, available_bytes: bytes.len() };
         let Some(length) = bytes.get(8..12) else { return Err(short) };
         let length = i32::from_be_bytes(length.try_into().expect("the slice should be 4 bytes"));
         // Check the magic byte before the other fields. It is at the same position in every message format, while the
@@ -178,7 +178,7 @@ impl BatchHeader {
     /// Returns the compression codec, or `None` if it is unknown.
     #[must_use]
     pub fn codec(&self) -> Option<Codec> {
-        Codec::from_id(self.attributes & attribute::CODEC)
+        Codec::from_id(self.attributes & attribute::CODEC_MASK)
     }
 
     /// Returns the timestamp type.
@@ -194,19 +194,19 @@ impl BatchHeader {
     /// Returns whether the batch is part of a transaction.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
-        self.attributes & attribute::TRANSACTIONAL != 0
+        self.attributes & attribute::TRANSACTIONAL_FLAG != 0
     }
 
     /// Returns whether this is a control batch.
     #[must_use]
     pub fn is_control(&self) -> bool {
-        self.attributes & attribute::CONTROL != 0
+        self.attributes & attribute::CONTROL_FLAG != 0
     }
 
     /// Returns whether the base timestamp holds the time after which compaction may remove tombstones (KIP-534).
     #[must_use]
     pub fn has_delete_horizon(&self) -> bool {
-        self.attributes & attribute::DELETE_HORIZON != 0
+        self.attributes & attribute::DELETE_HORIZON_FLAG != 0
     }
 
     /// Returns whether the batch was written by an idempotent producer.

@@ -23,7 +23,7 @@ use crate::batch::BatchView;
 use crate::compress::{Codec, CompressError, Compression, MAX_DECOMPRESSED_BATCH_BYTES, Scratch};
 use crate::crc::crc32c_concat;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
-use scan::{Limits, RecordScanError, ScannedRecord};
+use scan::{DecompressionLimits, RecordScanError, ScannedRecord};
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -167,10 +167,10 @@ impl ValidBatch<'_> {
     /// # Errors
     ///
     /// Fails unless `bytes` is exactly one intact batch.
-    pub fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, BatchError> {
+    pub fn from_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, BatchError> {
         let (batch, rest) = BatchView::parse(bytes)?;
         if !rest.is_empty() {
-            return Err(BatchError::Truncated { needed: batch.header.size, available: bytes.len() });
+            return Err(BatchError::Truncated { needed_bytes: batch.header.size, available_bytes: bytes.len() });
         }
         batch.verify_crc()?;
         Ok(ValidBatch { header: batch.header, payload: Cow::Borrowed(batch.payload()) })
@@ -201,8 +201,8 @@ pub fn validate<'a>(
     }
     batch.verify_crc()?;
     let codec = check_header(&batch.header)?;
-    let done =
-        scan_records(&batch, codec, policy, scratch).and_then(|walked| finish(&batch, codec, walked, policy, scratch));
+    let done = scan_records(&batch, codec, policy, scratch)
+        .and_then(|walked| build_valid_batch(&batch, codec, walked, policy, scratch));
     scratch.trim();
     done
 }
@@ -275,16 +275,18 @@ fn scan_records(
     let (payload, count) = (batch.payload(), batch.header.record_count);
     let records_bytes = match codec {
         Codec::None => {
-            scan::scan_slice(payload, count, check).map_err(malformed)?;
+            scan::scan_slice(payload, count, check).map_err(scan_error_to_rejection)?;
             payload.len()
         }
         codec => {
-            let limits =
-                Limits { record: policy.max_decompressed_record_bytes, total: policy.max_decompressed_batch_bytes };
+            let limits = DecompressionLimits {
+                record: policy.max_decompressed_record_bytes,
+                total: policy.max_decompressed_batch_bytes,
+            };
             let source = scratch.contexts.reader(codec, payload, limits.total)?;
-            let (decompressed, walked) = scan::stream(source, limits, &mut scratch.window, count, &mut check);
+            let (decompressed, walked) = scan::scan_stream(source, limits, &mut scratch.window, count, &mut check);
             scratch.decompressed_bytes = scratch.decompressed_bytes.saturating_add(decompressed);
-            walked.map_err(malformed)?;
+            walked.map_err(scan_error_to_rejection)?;
             decompressed
         }
     };
@@ -293,7 +295,7 @@ fn scan_records(
 }
 
 #[cold]
-fn malformed((index, scan_error): (i32, RecordScanError)) -> BatchRejection {
+fn scan_error_to_rejection((index, scan_error): (i32, RecordScanError)) -> BatchRejection {
     match scan_error {
         RecordScanError::Malformed(reason) => BatchError::Record { index, reason }.into(),
         RecordScanError::Compression(error) => error.into(),
@@ -362,7 +364,7 @@ impl<'p> RecordValidator<'p> {
     }
 }
 
-fn finish<'a>(
+fn build_valid_batch<'a>(
     batch: &BatchView<'a>,
     codec: Codec,
     walked: RecordScanSummary,
@@ -380,7 +382,7 @@ fn finish<'a>(
         && target.codec != codec
     {
         payload = Cow::Owned(recompress(batch.payload(), codec, walked.records_bytes, target, policy, scratch)?);
-        header.attributes = (header.attributes & !attribute::CODEC) | target.codec as i16;
+        header.attributes = (header.attributes & !attribute::CODEC_MASK) | target.codec as i16;
         header.size = BATCH_OVERHEAD + payload.len();
     }
     if header != batch.header {
@@ -405,7 +407,7 @@ fn recompress(
     let mut writer = target.writer(to, Some(records_bytes), &mut out);
     let mut source = scratch.contexts.reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
     let window = &mut scratch.window;
-    window.resize(scan::WINDOW, 0);
+    window.resize(scan::WINDOW_BYTES, 0);
     loop {
         let n = source.read(window)?;
         if n == 0 {

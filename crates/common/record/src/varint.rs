@@ -72,7 +72,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trips(value in any::<i64>(), shift in 0_u32..64) {
+        fn varints_round_trip(value in any::<i64>(), shift in 0_u32..64) {
             let value = value >> shift;
             let mut bytes = Vec::new();
             put_i64(&mut bytes, value);

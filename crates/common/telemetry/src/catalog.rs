@@ -116,10 +116,10 @@ pub fn render_markdown() -> [String; 2] {
     let own_metrics =
         CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
     let exported = EXPORTED.iter().map(|row| (row.name, row.kind, row.labels.join(", "), row.help));
-    [table(own_metrics), table(exported)]
+    [render_table(own_metrics), render_table(exported)]
 }
 
-fn table(rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>) -> String {
+fn render_table(rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>) -> String {
     let mut out = String::from("| metric | kind | label | meaning |\n|---|---|---|---|\n");
     for (name, kind, labels, help) in rows {
         let written = writeln!(out, "| `{name}` | {kind:?} | {labels} | {help} |");

@@ -50,7 +50,7 @@ impl Display for ServiceStatus {
     }
 }
 
-const PARTITION: &[&str] = &["partition", "topic"];
+const PARTITION_LABELS: &[&str] = &["partition", "topic"];
 const GROUP_PARTITION: &[&str] = &["consumergroup", "partition", "topic"];
 const GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
 /// The group and topic label names used by KMinion, a Prometheus exporter for Kafka.
@@ -104,16 +104,16 @@ exported! {
     "thalweg_group_lost_records" Gauge GROUP_LABELS, "Offsets that were deleted before the group read them.";
     "thalweg_group_records_in_transactions" Gauge GROUP_LABELS, "Offsets after the start of an open transaction, which the group cannot read yet.";
     "kafka_topic_partitions" Gauge &["topic"], "Partitions of a topic, reported by the leader of its first partition.";
-    "kafka_topic_partition_current_offset" Gauge PARTITION, "The high watermark. Like all per-partition log and replica metrics, it is reported by the partition leader.";
-    "kafka_topic_partition_oldest_offset" Gauge PARTITION, "The log start offset.";
-    "kafka_topic_partition_leader" Gauge PARTITION, "The node ID of the partition leader.";
-    "kafka_topic_partition_leader_is_preferred" Gauge PARTITION, "1 if the preferred (first) replica is the leader.";
-    "kafka_topic_partition_replicas" Gauge PARTITION, "Number of replicas of the partition.";
-    "kafka_topic_partition_in_sync_replica" Gauge PARTITION, "Number of in-sync replicas of the partition.";
-    "kafka_topic_partition_under_replicated_partition" Gauge PARTITION, "1 if the partition is under-replicated (a replica is out of sync).";
-    "kafka_cluster_partition_underminisr" Gauge PARTITION, "1 if the partition has too few in-sync replicas for acks=all.";
-    "kafka_cluster_partition_atminisr" Gauge PARTITION, "1 if the partition has exactly the minimum number of in-sync replicas for acks=all.";
-    "kafka_log_log_size" Gauge PARTITION, "Size of the partition's log in bytes.";
+    "kafka_topic_partition_current_offset" Gauge PARTITION_LABELS, "The high watermark. Like all per-partition log and replica metrics, it is reported by the partition leader.";
+    "kafka_topic_partition_oldest_offset" Gauge PARTITION_LABELS, "The log start offset.";
+    "kafka_topic_partition_leader" Gauge PARTITION_LABELS, "The node ID of the partition leader.";
+    "kafka_topic_partition_leader_is_preferred" Gauge PARTITION_LABELS, "1 if the preferred (first) replica is the leader.";
+    "kafka_topic_partition_replicas" Gauge PARTITION_LABELS, "Number of replicas of the partition.";
+    "kafka_topic_partition_in_sync_replica" Gauge PARTITION_LABELS, "Number of in-sync replicas of the partition.";
+    "kafka_topic_partition_under_replicated_partition" Gauge PARTITION_LABELS, "1 if the partition is under-replicated (a replica is out of sync).";
+    "kafka_cluster_partition_underminisr" Gauge PARTITION_LABELS, "1 if the partition has too few in-sync replicas for acks=all.";
+    "kafka_cluster_partition_atminisr" Gauge PARTITION_LABELS, "1 if the partition has exactly the minimum number of in-sync replicas for acks=all.";
+    "kafka_log_log_size" Gauge PARTITION_LABELS, "Size of the partition's log in bytes.";
 }
 
 /// Builds the Prometheus text for exported metrics, up to a maximum number of series.

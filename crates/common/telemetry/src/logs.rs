@@ -136,10 +136,10 @@ impl LogLevels {
     pub fn effective_levels(&self) -> BTreeMap<String, &'static str> {
         let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
         let levels = known.map(|logger| {
-            let level = name(self.effective_level(&logger));
+            let level = kafka_level_name(self.effective_level(&logger));
             (logger, level)
         });
-        levels.chain([(ROOT_LOGGER.to_owned(), name(self.root))]).collect()
+        levels.chain([(ROOT_LOGGER.to_owned(), kafka_level_name(self.root))]).collect()
     }
 
     /// Returns a logger's effective level: its own, or that of its nearest ancestor.
@@ -150,7 +150,7 @@ impl LogLevels {
         nearest.map_or(self.root, |(_, level)| *level)
     }
 
-    fn filter(&self) -> Targets {
+    fn to_target_filter(&self) -> Targets {
         let always = (STATE_DUMP_TARGET.to_owned(), LevelFilter::INFO);
         // Give every known logger an explicit level. `tracing` matches targets by string prefix, so a level set for
         // `thalweg` would otherwise apply to `thalweg_client` too.
@@ -178,7 +178,7 @@ fn check_logger(logger: &str) -> Result<(), ConfigError> {
 }
 
 /// Returns Kafka's name for `level`.
-fn name(level: LevelFilter) -> &'static str {
+fn kafka_level_name(level: LevelFilter) -> &'static str {
     match level {
         LevelFilter::OFF => "FATAL",
         LevelFilter::ERROR => "ERROR",
@@ -190,13 +190,13 @@ fn name(level: LevelFilter) -> &'static str {
 }
 
 /// The current log levels. `None` until logging is initialized or the levels are changed.
-static LEVELS: Mutex<Option<LogLevels>> = Mutex::new(None);
+static CURRENT_LOG_LEVELS: Mutex<Option<LogLevels>> = Mutex::new(None);
 /// Handle for reloading this process's log filter.
-static LOG: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static FILTER_RELOAD_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Starts logging to standard error at the given levels. Later calls only change the levels.
 pub fn init_logs(format: LogFormat, levels: &LogLevels) {
-    let (filter, handle) = reload::Layer::new(levels.filter());
+    let (filter, handle) = reload::Layer::new(levels.to_target_filter());
     let lines = fmt::layer().with_writer(|| crate::stderr::LogWriter);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
@@ -204,20 +204,20 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
     };
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         // Setting `LOG` cannot fail, because only the one call that installed the subscriber reaches this line.
-        drop(LOG.set(handle));
+        drop(FILTER_RELOAD_HANDLE.set(handle));
     }
     change_log_levels(|in_force| in_force.clone_from(levels));
 }
 
 /// Changes this process's log levels at runtime and returns the result of `change`.
 pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
-    let mut levels = LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = CURRENT_LOG_LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
     let levels = levels.get_or_insert_default();
     let before = levels.clone();
     let done = change(levels);
     if *levels != before
-        && let Some(log) = LOG.get()
-        && let Err(error) = log.reload(levels.filter())
+        && let Some(log) = FILTER_RELOAD_HANDLE.get()
+        && let Err(error) = log.reload(levels.to_target_filter())
     {
         tracing::error!(%error, "failed to change the log levels");
     }
@@ -250,8 +250,8 @@ mod tests {
         let level = |logger: &str| all.get(logger).copied();
         assert_eq!((level("root"), level("thalweg_network")), (Some("WARN"), Some("WARN")));
         assert_eq!((level("thalweg_server"), level("thalweg_server::api")), (Some("DEBUG"), Some("FATAL")));
-        assert_eq!(super::name(levels.effective_level("thalweg_server::api::fetch")), "FATAL");
-        assert_eq!(super::name(levels.effective_level("thalweg_server::apis")), "DEBUG");
+        assert_eq!(super::kafka_level_name(levels.effective_level("thalweg_server::api::fetch")), "FATAL");
+        assert_eq!(super::kafka_level_name(levels.effective_level("thalweg_server::apis")), "DEBUG");
         assert_eq!("".parse(), Ok(LogLevels::default()));
     }
 
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn state_dump_is_logged_at_any_level() {
-        let filter = "off".parse::<LogLevels>().expect("the level should parse").filter();
+        let filter = "off".parse::<LogLevels>().expect("the level should parse").to_target_filter();
         assert!(filter.would_enable("state", &tracing::Level::INFO));
         assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }

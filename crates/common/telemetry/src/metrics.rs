@@ -25,7 +25,7 @@ use std::time::Duration;
 /// Number of slots for per-API metrics, indexed by API key.
 const API_KEY_SLOTS: usize = 128;
 /// The slot for requests with an unknown API key.
-const UNKNOWN: usize = API_KEY_SLOTS - 1;
+const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
 const BUCKET_BOUNDS_US: [u64; 14] =
@@ -203,7 +203,7 @@ pub struct Metrics {
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: Counter,
     /// Group commits (batched disk syncs) performed.
-    pub group_commits: Counter,
+    pub disk_sync_batches: Counter,
     /// Duration of a group commit.
     pub commit_seconds: Histogram,
     /// Partitions on this node.
@@ -256,7 +256,7 @@ impl Default for Metrics {
             produced_bytes: Counter::default(),
             produced_records: Counter::default(),
             fetched_bytes: Counter::default(),
-            group_commits: Counter::default(),
+            disk_sync_batches: Counter::default(),
             commit_seconds: Histogram::default(),
             partitions: Gauge::default(),
             log_size_bytes: Gauge::default(),
@@ -281,8 +281,11 @@ impl Metrics {
     ///
     /// All unknown APIs share one series. This prevents clients from creating new series, or duplicate series, which
     /// Prometheus rejects.
-    pub fn request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
-        let at = api.and_then(|key| usize::try_from(key).ok()).filter(|at| *at < UNKNOWN).unwrap_or(UNKNOWN);
+    pub fn record_request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
+        let at = api
+            .and_then(|key| usize::try_from(key).ok())
+            .filter(|at| *at < UNKNOWN_API_SLOT)
+            .unwrap_or(UNKNOWN_API_SLOT);
         self.requests[at].add(1);
         self.request_seconds[at].observe(elapsed);
         if failed {
@@ -292,7 +295,7 @@ impl Metrics {
 
     /// Returns the number of completed requests with the given API key.
     #[must_use]
-    pub fn requests(&self, api: usize) -> u64 {
+    pub fn request_count(&self, api: usize) -> u64 {
         self.requests.get(api).map_or(0, Counter::get)
     }
 
@@ -310,7 +313,7 @@ impl Metrics {
     fn render_metric(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
         let mut by_api = |render: &dyn Fn(&mut String, usize, &str)| {
             for at in (0..API_KEY_SLOTS).filter(|at| self.requests[*at].get() > 0) {
-                let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN).unwrap_or("unknown");
+                let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN_API_SLOT).unwrap_or("unknown");
                 render(out, at, &format!("api=\"{name}\""));
             }
         };
@@ -329,7 +332,7 @@ impl Metrics {
             _ if self.groups.render_metric(out, row) || self.transactions.render_metric(out, row) => {}
             _ if self.share_groups.render_metric(out, row) => {}
             name => {
-                let value = self.replicas.value(name).or_else(|| self.tiered_storage.value(name));
+                let value = self.replicas.metric_value(name).or_else(|| self.tiered_storage.metric_value(name));
                 write_sample(out, name, "", value.unwrap_or_else(|| self.scalar_value(name)));
             }
         }
@@ -352,7 +355,7 @@ impl Metrics {
             "thalweg_produced_bytes_total" => counter(&self.produced_bytes),
             "thalweg_produced_records_total" => counter(&self.produced_records),
             "thalweg_fetched_bytes_total" => counter(&self.fetched_bytes),
-            "thalweg_commits_total" => counter(&self.group_commits),
+            "thalweg_commits_total" => counter(&self.disk_sync_batches),
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
             "thalweg_offline_log_dirs" => self.offline_log_dirs.get(),
@@ -381,7 +384,7 @@ mod tests {
     fn unknown_api_requests_share_one_series() {
         let metrics = Metrics::default();
         for api in [None, None, Some(-1), Some(i16::MAX), Some(3)] {
-            metrics.request(api, Duration::from_micros(70), true);
+            metrics.record_request(api, Duration::from_micros(70), true);
         }
         let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
         let unknown: Vec<&str> = text.lines().filter(|line| line.contains("_total{api=\"unknown\"}")).collect();
@@ -394,7 +397,7 @@ mod tests {
     #[test]
     fn every_catalog_metric_is_rendered() {
         let metrics = Metrics::default();
-        metrics.request(Some(3), Duration::from_micros(70), true);
+        metrics.record_request(Some(3), Duration::from_micros(70), true);
         metrics.commit_seconds.observe(Duration::from_secs(9));
         for counter in [
             &metrics.received_bytes,
@@ -407,7 +410,7 @@ mod tests {
             &metrics.produced_bytes,
             &metrics.produced_records,
             &metrics.fetched_bytes,
-            &metrics.group_commits,
+            &metrics.disk_sync_batches,
             &metrics.cleaner.compactions,
             &metrics.cleaner.read_bytes,
             &metrics.cleaner.written_bytes,

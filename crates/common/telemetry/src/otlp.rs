@@ -20,7 +20,7 @@ pub struct DataPoint<'a> {
 /// Maximum number of labels per data point. Further labels are ignored.
 const MAX_LABELS: usize = 16;
 /// OpenTelemetry's enum value for delta aggregation temporality.
-const DELTA: u64 = 1;
+const DELTA_TEMPORALITY: u64 = 1;
 
 /// The input is not a valid `MetricsData` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,22 +42,22 @@ pub fn read_points(bytes: &[u8], mut see: impl FnMut(&DataPoint<'_>)) -> Result<
 }
 
 fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(), MalformedMetrics> {
-    const NAME: u64 = 1;
+    const NAME_FIELD: u64 = 1;
     const GAUGE_FIELD: u64 = 5;
     const SUM_FIELD: u64 = 7;
     let (mut name, mut data) = ("", None);
-    fields(metric, &mut |number, field| {
+    for_each_field(metric, &mut |number, field| {
         match (number, field) {
-            (NAME, Field::Bytes(bytes)) => name = parse_utf8(bytes)?,
-            (GAUGE_FIELD | SUM_FIELD, Field::Bytes(bytes)) => data = Some(bytes),
+            (NAME_FIELD, FieldValue::Bytes(bytes)) => name = parse_utf8(bytes)?,
+            (GAUGE_FIELD | SUM_FIELD, FieldValue::Bytes(bytes)) => data = Some(bytes),
             _ => {}
         }
         Ok(())
     })?;
     let Some(data) = data else { return Ok(()) };
     let mut is_delta = false;
-    fields(data, &mut |number, field| {
-        is_delta |= number == 2 && field == Field::Varint(DELTA);
+    for_each_field(data, &mut |number, field| {
+        is_delta |= number == 2 && field == FieldValue::Varint(DELTA_TEMPORALITY);
         Ok(())
     })?;
     for_each_message(data, 1, &mut |point| read_point(point, name, is_delta, see))
@@ -71,13 +71,15 @@ fn read_point(
 ) -> Result<(), MalformedMetrics> {
     const AS_DOUBLE_FIELD: u64 = 4;
     const AS_INT_FIELD: u64 = 6;
-    const LABEL: u64 = 7;
+    const ATTRIBUTES_FIELD: u64 = 7;
     let (mut labels, mut value) = (Vec::new(), None);
-    fields(point, &mut |number, field| {
+    for_each_field(point, &mut |number, field| {
         match (number, field) {
-            (AS_DOUBLE_FIELD, Field::Fixed(bits)) => value = Some(f64::from_bits(bits)),
-            (AS_INT_FIELD, Field::Fixed(bits)) => value = Some(bits.cast_signed() as f64),
-            (LABEL, Field::Bytes(bytes)) if labels.len() < MAX_LABELS => labels.extend(label(bytes)?),
+            (AS_DOUBLE_FIELD, FieldValue::Fixed(bits)) => value = Some(f64::from_bits(bits)),
+            (AS_INT_FIELD, FieldValue::Fixed(bits)) => value = Some(bits.cast_signed() as f64),
+            (ATTRIBUTES_FIELD, FieldValue::Bytes(bytes)) if labels.len() < MAX_LABELS => {
+                labels.extend(parse_label(bytes)?)
+            }
             _ => {}
         }
         Ok(())
@@ -89,13 +91,13 @@ fn read_point(
 }
 
 /// Parses a `KeyValue`. Returns `None` if its value is not a string.
-fn label(bytes: &[u8]) -> Result<Option<(&str, &str)>, MalformedMetrics> {
+fn parse_label(bytes: &[u8]) -> Result<Option<(&str, &str)>, MalformedMetrics> {
     let (mut key, mut value) = ("", None);
-    fields(bytes, &mut |number, field| {
+    for_each_field(bytes, &mut |number, field| {
         match (number, field) {
-            (1, Field::Bytes(bytes)) => key = parse_utf8(bytes)?,
-            (2, Field::Bytes(any)) => fields(any, &mut |number, field| {
-                if let (1, Field::Bytes(bytes)) = (number, field) {
+            (1, FieldValue::Bytes(bytes)) => key = parse_utf8(bytes)?,
+            (2, FieldValue::Bytes(any)) => for_each_field(any, &mut |number, field| {
+                if let (1, FieldValue::Bytes(bytes)) = (number, field) {
                     value = Some(parse_utf8(bytes)?);
                 }
                 Ok(())
@@ -113,7 +115,7 @@ fn parse_utf8(bytes: &[u8]) -> Result<&str, MalformedMetrics> {
 
 /// The value of a protobuf field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Field<'a> {
+enum FieldValue<'a> {
     Varint(u64),
     Fixed(u64),
     Bytes(&'a [u8]),
@@ -125,24 +127,24 @@ fn for_each_message<'a>(
     field_number: u64,
     see: &mut dyn FnMut(&'a [u8]) -> Result<(), MalformedMetrics>,
 ) -> Result<(), MalformedMetrics> {
-    fields(bytes, &mut |number, field| match field {
-        Field::Bytes(inner) if number == field_number => see(inner),
+    for_each_field(bytes, &mut |number, field| match field {
+        FieldValue::Bytes(inner) if number == field_number => see(inner),
         _ => Ok(()),
     })
 }
 
-fn fields<'a>(
+fn for_each_field<'a>(
     mut bytes: &'a [u8],
-    see: &mut dyn FnMut(u64, Field<'a>) -> Result<(), MalformedMetrics>,
+    see: &mut dyn FnMut(u64, FieldValue<'a>) -> Result<(), MalformedMetrics>,
 ) -> Result<(), MalformedMetrics> {
     while !bytes.is_empty() {
-        let tag = varint(&mut bytes)?;
+        let tag = read_varint(&mut bytes)?;
         let field = match tag & 7 {
-            0 => Field::Varint(varint(&mut bytes)?),
-            1 => Field::Fixed(u64::from_le_bytes(take(&mut bytes, 8)?.try_into().map_err(|_| MalformedMetrics)?)),
+            0 => FieldValue::Varint(read_varint(&mut bytes)?),
+            1 => FieldValue::Fixed(u64::from_le_bytes(take(&mut bytes, 8)?.try_into().map_err(|_| MalformedMetrics)?)),
             2 => {
-                let len = usize::try_from(varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
-                Field::Bytes(take(&mut bytes, len)?)
+                let len = usize::try_from(read_varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
+                FieldValue::Bytes(take(&mut bytes, len)?)
             }
             5 => {
                 take(&mut bytes, 4)?;
@@ -161,7 +163,7 @@ fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Result<&'a [u8], MalformedMetri
     Ok(head)
 }
 
-fn varint(bytes: &mut &[u8]) -> Result<u64, MalformedMetrics> {
+fn read_varint(bytes: &mut &[u8]) -> Result<u64, MalformedMetrics> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let byte = take(bytes, 1)?[0];
@@ -177,17 +179,28 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, MalformedMetrics> {
 mod tests {
     use super::{MalformedMetrics, read_points};
 
-    fn message(number: u8, inner: &[u8]) -> Vec<u8> {
+    fn encode_message_field(number: u8, inner: &[u8]) -> Vec<u8> {
         [&[number << 3 | 2, u8::try_from(inner.len()).expect("short")][..], inner].concat()
     }
 
     fn sample_payload() -> Vec<u8> {
-        let label = message(7, &[message(1, b"topic"), message(2, &message(1, b"rides"))].concat());
+        let label = encode_message_field(
+            7,
+            &[encode_message_field(1, b"topic"), encode_message_field(2, &encode_message_field(1, b"rides"))].concat(),
+        );
         let double = [&[4 << 3 | 1][..], &1.5_f64.to_le_bytes(), &label].concat();
         let integer = [&[6 << 3 | 1][..], &(-7_i64).to_le_bytes()].concat();
-        let gauge = [message(1, b"lag"), message(5, &message(1, &double))].concat();
-        let sum = [message(1, b"sent"), message(7, &[message(1, &integer), vec![2 << 3, 1]].concat())].concat();
-        message(1, &message(2, &[message(2, &gauge), message(2, &sum)].concat()))
+        let gauge =
+            [encode_message_field(1, b"lag"), encode_message_field(5, &encode_message_field(1, &double))].concat();
+        let sum = [
+            encode_message_field(1, b"sent"),
+            encode_message_field(7, &[encode_message_field(1, &integer), vec![2 << 3, 1]].concat()),
+        ]
+        .concat();
+        encode_message_field(
+            1,
+            &encode_message_field(2, &[encode_message_field(2, &gauge), encode_message_field(2, &sum)].concat()),
+        )
     }
 
     #[test]

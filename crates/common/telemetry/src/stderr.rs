@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
 /// The limit on queued lines, in bytes. Further lines are dropped and counted.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: Vec::new(), dropped: 0 });
+static QUEUE: Mutex<LogLineQueue> = Mutex::new(LogLineQueue { lines: Vec::new(), dropped_lines: 0 });
 static LINE_QUEUED: Condvar = Condvar::new();
 
 thread_local! {
@@ -18,12 +18,12 @@ thread_local! {
 }
 
 #[derive(Default)]
-struct Queue {
+struct LogLineQueue {
     lines: Vec<u8>,
-    dropped: u64,
+    dropped_lines: u64,
 }
 
-fn queue() -> MutexGuard<'static, Queue> {
+fn lock_queue() -> MutexGuard<'static, LogLineQueue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -39,31 +39,31 @@ pub fn flush_logs() {
 }
 
 fn write_queued(stderr: &mut impl Write) -> io::Result<()> {
-    let Queue { lines, dropped } = std::mem::take(&mut *queue());
+    let LogLineQueue { lines, dropped_lines } = std::mem::take(&mut *lock_queue());
     stderr.write_all(&lines)?;
-    if dropped > 0 {
-        writeln!(stderr, "{dropped} log lines were dropped because standard error was blocked")?;
+    if dropped_lines > 0 {
+        writeln!(stderr, "{dropped_lines} log lines were dropped because standard error was blocked")?;
     }
     Ok(())
 }
 
 fn enqueue(line: &[u8]) {
-    static WRITER: Once = Once::new();
-    WRITER.call_once(|| {
+    static START_WRITER_THREAD: Once = Once::new();
+    START_WRITER_THREAD.call_once(|| {
         // Failing to spawn the writer thread is tolerated. Queued lines are then written the next time a thread logs
         // directly to standard error.
         let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
             loop {
-                drop(LINE_QUEUED.wait_while(queue(), |queue| queue.lines.is_empty()));
+                drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
                 flush_logs();
             }
         });
     });
-    let mut queue = queue();
+    let mut queue = lock_queue();
     if queue.lines.len() + line.len() <= QUEUE_BYTES_MAX {
         queue.lines.extend_from_slice(line);
     } else {
-        queue.dropped += 1;
+        queue.dropped_lines += 1;
     }
     LINE_QUEUED.notify_one();
 }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Uuid(pub u128);
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const BASE64_URL_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl Uuid {
     /// "No id".
@@ -69,7 +69,7 @@ impl fmt::Display for Uuid {
             // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character therefore holds the
             // ID's final 2 bits, shifted into the character's highest bits.
             let group = if i < 21 { self.0 >> (122 - 6 * i) } else { self.0 << 4 };
-            *slot = ALPHABET[(group & 0x3f) as usize];
+            *slot = BASE64_URL_ALPHABET[(group & 0x3f) as usize];
         }
         f.pad(std::str::from_utf8(&text).expect("the alphabet is ASCII"))
     }
@@ -104,7 +104,7 @@ impl FromStr for Uuid {
         }
         let mut value = 0_u128;
         for (i, digit) in digits.iter().enumerate() {
-            let group = ALPHABET.iter().position(|c| c == digit).ok_or_else(parse_error)? as u128;
+            let group = BASE64_URL_ALPHABET.iter().position(|c| c == digit).ok_or_else(parse_error)? as u128;
             value |= if i < 21 { group << (122 - 6 * i) } else { group >> 4 };
         }
         Ok(Uuid(value))

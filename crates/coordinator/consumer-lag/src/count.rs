@@ -5,7 +5,7 @@ use types::Timestamp;
 
 /// The offsets of a partition's log, according to its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Log {
+pub struct LogOffsets {
     /// The log start offset.
     pub start: i64,
     /// The last stable offset, where `read_committed` consumers stop.
@@ -16,7 +16,7 @@ pub struct Log {
 
 /// The status of a group's committed offset in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum CommittedOffsetStatus {
     /// An offset is committed.
     Committed,
     /// No offset is committed. The starting position is a consumer setting, so lag is counted from the log start
@@ -31,25 +31,25 @@ pub enum State {
     Unreachable,
 }
 
-impl State {
+impl CommittedOffsetStatus {
     /// Returns the name used in lag reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            State::Committed => "committed",
-            State::NoCommittedOffset => "nothing_committed",
-            State::NegativeCommit => "negative_offset",
-            State::PastLogEnd => "past_end",
-            State::Unreachable => "unreachable",
+            CommittedOffsetStatus::Committed => "committed",
+            CommittedOffsetStatus::NoCommittedOffset => "nothing_committed",
+            CommittedOffsetStatus::NegativeCommit => "negative_offset",
+            CommittedOffsetStatus::PastLogEnd => "past_end",
+            CommittedOffsetStatus::Unreachable => "unreachable",
         }
     }
 }
 
 /// A group's lag in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Count {
+pub struct PartitionLag {
     /// The status of the group's committed offset.
-    pub state: State,
+    pub state: CommittedOffsetStatus,
     /// Unread records that a `read_committed` consumer would receive. `None` if the partition is unreachable.
     pub records: Option<u64>,
     /// Whether `records` is only an upper bound. This happens if there were too many batches to scan and some unscanned
@@ -63,10 +63,10 @@ pub struct Count {
     pub oldest_timestamp: Option<Timestamp>,
 }
 
-impl Count {
+impl PartitionLag {
     /// The lag of an unreachable partition.
-    pub const UNREACHABLE: Count = Count {
-        state: State::Unreachable,
+    pub const UNREACHABLE: PartitionLag = PartitionLag {
+        state: CommittedOffsetStatus::Unreachable,
         records: None,
         is_upper_bound: false,
         deleted_unread_offsets: 0,
@@ -86,14 +86,14 @@ impl Count {
     }
 }
 
-fn offsets(from: i64, to: i64) -> u64 {
+fn offsets_between(from: i64, to: i64) -> u64 {
     u64::try_from(to.saturating_sub(from)).unwrap_or(0)
 }
 
 /// Returns the offset that a group reads next: its committed offset, or the log start offset if that is higher or
 /// nothing is committed.
 #[must_use]
-pub fn next_read_offset(committed: Option<i64>, log: &Log) -> i64 {
+pub fn next_read_offset(committed: Option<i64>, log: &LogOffsets) -> i64 {
     committed.unwrap_or(log.start).max(log.start)
 }
 
@@ -103,38 +103,45 @@ pub fn next_read_offset(committed: Option<i64>, log: &Log) -> i64 {
 /// offsets up to the last stable offset is used as an upper bound. For a share group, `done` is the number of records
 /// after the group's start offset that are already completed.
 #[must_use]
-pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecords>, done: u64) -> Count {
+pub fn compute_partition_lag(
+    committed: Option<i64>,
+    log: &LogOffsets,
+    readable: Option<&ReadableRecords>,
+    done: u64,
+) -> PartitionLag {
     let state = match committed {
-        None => State::NoCommittedOffset,
-        Some(offset) if offset < 0 => State::NegativeCommit,
-        Some(offset) if offset > log.end => State::PastLogEnd,
-        Some(_) => State::Committed,
+        None => CommittedOffsetStatus::NoCommittedOffset,
+        Some(offset) if offset < 0 => CommittedOffsetStatus::NegativeCommit,
+        Some(offset) if offset > log.end => CommittedOffsetStatus::PastLogEnd,
+        Some(_) => CommittedOffsetStatus::Committed,
     };
     let from = next_read_offset(committed, log);
-    let left = offsets(from, log.stable_end);
+    let left = offsets_between(from, log.stable_end);
     let (records, at_most, oldest) = match readable {
         _ if left == 0 => (0, false, None),
         Some(readable) => (readable.records.min(left), readable.is_upper_bound, readable.oldest_timestamp),
         None => (left, true, None),
     };
     let records = records.saturating_sub(done);
-    Count {
+    PartitionLag {
         state,
         records: Some(records),
-        is_upper_bound: records > 0 && (at_most || state == State::NegativeCommit),
-        deleted_unread_offsets: committed.filter(|offset| *offset >= 0).map_or(0, |offset| offsets(offset, log.start)),
-        unstable_offsets: offsets(from.max(log.stable_end), log.end),
+        is_upper_bound: records > 0 && (at_most || state == CommittedOffsetStatus::NegativeCommit),
+        deleted_unread_offsets: committed
+            .filter(|offset| *offset >= 0)
+            .map_or(0, |offset| offsets_between(offset, log.start)),
+        unstable_offsets: offsets_between(from.max(log.stable_end), log.end),
         oldest_timestamp: oldest.filter(|_| records > 0),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Count, Log, State, count, next_read_offset};
+    use super::{CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag, next_read_offset};
     use crate::scan::ReadableRecords;
     use types::Timestamp;
 
-    const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
+    const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
 
     fn exact_records(records: u64) -> ReadableRecords {
         ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
@@ -142,25 +149,34 @@ mod tests {
 
     /// Returns the number of unread records, of offsets deleted before they were read, and of offsets past the last
     /// stable offset.
-    fn lag_counts(count: Count) -> (Option<u64>, u64, u64) {
+    fn lag_counts(count: PartitionLag) -> (Option<u64>, u64, u64) {
         (count.records, count.deleted_unread_offsets, count.unstable_offsets)
     }
 
     #[test]
     fn lag_counts_only_readable_records() {
-        assert_eq!(lag_counts(count(Some(40), &LOG, Some(&exact_records(60)), 0)), (Some(60), 0, 0));
-        let trimmed = Log { start: 80, ..LOG };
-        assert_eq!(next_read_offset(Some(50), &trimmed), 80);
-        assert_eq!(lag_counts(count(Some(50), &trimmed, Some(&exact_records(20)), 0)), (Some(20), 30, 0));
-        let emptied = Log { start: 100, ..LOG };
-        assert_eq!(lag_counts(count(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
-        let open = Log { stable_end: 10, end: 40, start: 0 };
-        assert_eq!(lag_counts(count(Some(10), &open, None, 0)), (Some(0), 0, 30));
-        // A `read_uncommitted` consumer has advanced past the last stable offset.
-        assert_eq!(lag_counts(count(Some(35), &open, None, 0)), (Some(0), 0, 5));
-        assert_eq!(lag_counts(count(None, &LOG, Some(&exact_records(100)), 0)), (Some(100), 0, 0));
         assert_eq!(
-            lag_counts(count(Some(0), &LOG, Some(&exact_records(100)), 30)),
+            lag_counts(compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_records(60)), 0)),
+            (Some(60), 0, 0)
+        );
+        let trimmed = LogOffsets { start: 80, ..LOG_OFFSETS };
+        assert_eq!(next_read_offset(Some(50), &trimmed), 80);
+        assert_eq!(
+            lag_counts(compute_partition_lag(Some(50), &trimmed, Some(&exact_records(20)), 0)),
+            (Some(20), 30, 0)
+        );
+        let emptied = LogOffsets { start: 100, ..LOG_OFFSETS };
+        assert_eq!(lag_counts(compute_partition_lag(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
+        let open = LogOffsets { stable_end: 10, end: 40, start: 0 };
+        assert_eq!(lag_counts(compute_partition_lag(Some(10), &open, None, 0)), (Some(0), 0, 30));
+        // A `read_uncommitted` consumer has advanced past the last stable offset.
+        assert_eq!(lag_counts(compute_partition_lag(Some(35), &open, None, 0)), (Some(0), 0, 5));
+        assert_eq!(
+            lag_counts(compute_partition_lag(None, &LOG_OFFSETS, Some(&exact_records(100)), 0)),
+            (Some(100), 0, 0)
+        );
+        assert_eq!(
+            lag_counts(compute_partition_lag(Some(0), &LOG_OFFSETS, Some(&exact_records(100)), 30)),
             (Some(70), 0, 0),
             "a share group's completed records should not count as lag"
         );
@@ -168,30 +184,30 @@ mod tests {
 
     #[test]
     fn commit_that_is_negative_or_past_log_end_never_yields_negative_lag() {
-        let past = count(Some(100), &Log { start: 0, stable_end: 10, end: 10 }, None, 0);
-        assert_eq!((past.state, lag_counts(past)), (State::PastLogEnd, (Some(0), 0, 0)));
+        let past = compute_partition_lag(Some(100), &LogOffsets { start: 0, stable_end: 10, end: 10 }, None, 0);
+        assert_eq!((past.state, lag_counts(past)), (CommittedOffsetStatus::PastLogEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {
-            let negative = count(Some(committed), &LOG, Some(&exact_records(100)), 0);
+            let negative = compute_partition_lag(Some(committed), &LOG_OFFSETS, Some(&exact_records(100)), 0);
             assert_eq!(
                 (negative.state, negative.records, negative.is_upper_bound),
-                (State::NegativeCommit, Some(100), true)
+                (CommittedOffsetStatus::NegativeCommit, Some(100), true)
             );
             assert_eq!(negative.deleted_unread_offsets, 0);
         }
-        assert_eq!(count(Some(i64::MAX), &LOG, None, u64::MAX).records, Some(0));
+        assert_eq!(compute_partition_lag(Some(i64::MAX), &LOG_OFFSETS, None, u64::MAX).records, Some(0));
     }
 
     #[test]
     fn time_lag_is_age_of_first_unread_record() {
-        let behind = count(Some(40), &LOG, Some(&exact_records(60)), 0);
+        let behind = compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_records(60)), 0);
         assert_eq!(behind.time_lag_ms(Timestamp(1_005)), Some(1_000));
         assert_eq!(
             behind.time_lag_ms(Timestamp(1)),
             Some(0),
             "time lag should be 0 when the producer's clock is ahead"
         );
-        assert_eq!(count(Some(100), &LOG, None, 0).time_lag_ms(Timestamp(9)), Some(0));
-        assert_eq!(count(Some(40), &LOG, None, 0).time_lag_ms(Timestamp(9)), None);
-        assert_eq!(Count::UNREACHABLE.time_lag_ms(Timestamp(9)), None);
+        assert_eq!(compute_partition_lag(Some(100), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)), Some(0));
+        assert_eq!(compute_partition_lag(Some(40), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)), None);
+        assert_eq!(PartitionLag::UNREACHABLE.time_lag_ms(Timestamp(9)), None);
     }
 }

@@ -16,7 +16,7 @@ use crate::trend::LagMeasurement;
 pub use chunk::{Chunk, ChunkKind};
 pub use view::{LagSeries, build_series};
 
-use crate::count::Count;
+use crate::count::PartitionLag;
 use crate::trend::Trend;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub const PARTITIONS_MAX: usize = 10_000;
 
 /// A record of the lag history topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct LagHistoryRecord {
     /// The record key, which identifies the group and the slot (the chunk's position in the group's circular history).
     pub key: Vec<u8>,
     /// The encoded chunk, or `None` (a tombstone) if the group was deleted.
@@ -56,7 +56,7 @@ pub struct TotalLag {
 
 impl TotalLag {
     /// Adds a partition's lag.
-    pub fn add(&mut self, count: &Count, now: Timestamp) {
+    pub fn add_partition(&mut self, count: &PartitionLag, now: Timestamp) {
         self.unreachable_partitions += usize::from(count.records.is_none());
         self.accumulate(LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) });
         self.is_upper_bound |= count.is_upper_bound;
@@ -65,7 +65,7 @@ impl TotalLag {
     }
 
     /// Adds the totals of `other` to these totals.
-    pub fn include(&mut self, other: &TotalLag) {
+    pub fn merge(&mut self, other: &TotalLag) {
         self.unreachable_partitions += other.unreachable_partitions;
         self.accumulate(other.lag);
         self.is_upper_bound |= other.is_upper_bound;
@@ -83,7 +83,7 @@ impl TotalLag {
 
 /// A group's most recent lag sample.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sample {
+pub struct GroupLagSample {
     /// The time when the sample was taken.
     pub sampled_at: Timestamp,
     /// Lag per topic.
@@ -96,7 +96,7 @@ pub struct Sample {
 pub struct GroupHistory {
     open: Vec<Chunk>,
     recent_totals: VecDeque<(i64, LagMeasurement)>,
-    last_sample: Sample,
+    last_sample: GroupLagSample,
 }
 
 impl GroupHistory {
@@ -108,7 +108,7 @@ impl GroupHistory {
 
     /// Returns the most recent sample.
     #[must_use]
-    pub fn last_sample(&self) -> &Sample {
+    pub fn last_sample(&self) -> &GroupLagSample {
         &self.last_sample
     }
 
@@ -125,19 +125,19 @@ impl GroupHistory {
 
     /// Returns the chunks that are still being filled.
     #[must_use]
-    pub fn open(&self) -> &[Chunk] {
+    pub fn open_chunks(&self) -> &[Chunk] {
         &self.open
     }
 
     /// Records a sample, given as each topic's lag by partition index. Returns the chunks that are due to be written.
-    pub fn record_sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) -> Vec<Chunk> {
+    pub fn record_sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>) -> Vec<Chunk> {
         let minute = Self::epoch_minute(now);
         let due = self.roll_chunks(minute);
         let by_partition = topics.values().map(Vec::len).sum::<usize>() <= PARTITIONS_MAX;
-        let (mut total, mut last) = (TotalLag::default(), Sample { sampled_at: now, topics: BTreeMap::new() });
+        let (mut total, mut last) = (TotalLag::default(), GroupLagSample { sampled_at: now, topics: BTreeMap::new() });
         for (topic, counts) in topics {
             let mut sum = TotalLag::default();
-            counts.iter().for_each(|count| sum.add(count, now));
+            counts.iter().for_each(|count| sum.add_partition(count, now));
             for chunk in &mut self.open {
                 chunk.put_topic(minute, topic, sum.lag);
                 for (partition, count) in counts.iter().enumerate().filter(|_| by_partition) {
@@ -145,7 +145,7 @@ impl GroupHistory {
                     chunk.put_partition(minute, topic, partition, measure);
                 }
             }
-            total.include(&sum);
+            total.merge(&sum);
             last.topics.insert(Arc::clone(topic), sum);
         }
         self.last_sample = last;
@@ -182,7 +182,7 @@ impl GroupHistory {
     /// Restores the in-memory history from chunks that a previous coordinator wrote to the log. Chunks for the current
     /// period are merged into the chunks being filled. Older chunks are used only to restore the past hour of total
     /// lag.
-    pub fn resume(&mut self, chunks: &[Chunk], now: Timestamp) {
+    pub fn restore_from_chunks(&mut self, chunks: &[Chunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {
             self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
@@ -210,9 +210,9 @@ impl GroupHistory {
 }
 
 /// Returns the tombstones that delete a group's history.
-pub fn tombstones(group: &str) -> impl Iterator<Item = Record> {
+pub fn tombstones(group: &str) -> impl Iterator<Item = LagHistoryRecord> {
     ChunkKind::ALL.into_iter().flat_map(move |kind| {
-        (0..kind.retained_chunks()).map(move |slot| Record { key: kind.key(slot, group), value: None })
+        (0..kind.retained_chunks()).map(move |slot| LagHistoryRecord { key: kind.record_key(slot, group), value: None })
     })
 }
 

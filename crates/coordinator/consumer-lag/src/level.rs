@@ -31,7 +31,7 @@ pub(crate) fn dequantize(level: u16) -> Option<u64> {
 }
 
 /// Encodes levels as deltas, with run-length encoding for repeated levels.
-pub(crate) fn write(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
+pub(crate) fn encode_levels(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
     let (mut before, mut equal) = (0_i32, 0_u64);
     for level in levels.map(i32::from) {
         let change = level - before;
@@ -54,7 +54,7 @@ fn write_run_length(count: &mut u64, out: &mut Vec<u8>) {
 }
 
 /// Decodes enough levels to fill `levels`. Returns `None` if the input is malformed.
-pub(crate) fn read(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
+pub(crate) fn decode_levels(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
     let (mut before, mut at) = (0_i32, 0);
     while at < levels.len() {
         let change = read_varint(bytes)?;
@@ -97,7 +97,7 @@ pub(crate) fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{dequantize, quantize, read, write};
+    use super::{decode_levels, dequantize, encode_levels, quantize};
 
     #[test]
     fn quantization_error_is_at_most_one_percent() {
@@ -126,15 +126,19 @@ mod tests {
             [&[0; 60], &[1, 1, 1, 5, 5, 2, 2], &[top, 0, top, 0, top], &[0, 0, 0, 7], &[top, top, 1]];
         for levels in series {
             let mut bytes = Vec::new();
-            write(levels.iter().copied(), &mut bytes);
+            encode_levels(levels.iter().copied(), &mut bytes);
             assert!(bytes.len() <= 2 * levels.len(), "{levels:?}: {bytes:?}");
             let (mut rest, mut found) = (&*bytes, vec![9; levels.len()]);
-            assert_eq!((read(&mut rest, &mut found), rest), (Some(()), &[][..]));
+            assert_eq!((decode_levels(&mut rest, &mut found), rest), (Some(()), &[][..]));
             assert_eq!(found, levels);
             // Truncation is detected.
-            assert_eq!(read(&mut &bytes[..bytes.len() - 1], &mut found), None);
+            assert_eq!(decode_levels(&mut &bytes[..bytes.len() - 1], &mut found), None);
         }
-        assert_eq!(read(&mut &[0, 0][..], &mut [0; 3]), None, "a run of length 0 should be rejected");
-        assert_eq!(read(&mut &[0, 4][..], &mut [0; 3]), None, "a run longer than the output should be rejected");
+        assert_eq!(decode_levels(&mut &[0, 0][..], &mut [0; 3]), None, "a run of length 0 should be rejected");
+        assert_eq!(
+            decode_levels(&mut &[0, 4][..], &mut [0; 3]),
+            None,
+            "a run longer than the output should be rejected"
+        );
     }
 }

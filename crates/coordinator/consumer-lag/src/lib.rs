@@ -18,8 +18,8 @@ pub mod report;
 pub mod scan;
 pub mod trend;
 
-pub use count::{Count, Log, State, count};
-pub use history::{Chunk, GroupHistory, LagSeries, Record};
+pub use count::{CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag};
+pub use history::{Chunk, GroupHistory, LagHistoryRecord, LagSeries};
 pub use lag_request::{LagRequest, LagResponse};
 pub use scan::{BatchScan, ReadableRecords};
 pub use trend::LagMeasurement;

@@ -1,7 +1,7 @@
 //! JSON lag reports returned to clients. The fields are documented in `docs/internals/groups.md`.
 
-use crate::count::{Count, Log};
-use crate::history::{GroupHistory, LagSeries, MINUTE_MS, Sample, TotalLag};
+use crate::count::{LogOffsets, PartitionLag};
+use crate::history::{GroupHistory, GroupLagSample, LagSeries, MINUTE_MS, TotalLag};
 use crate::trend::{LagMeasurement, Trend, TrendDirection};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
@@ -16,14 +16,14 @@ pub struct PartitionLagEntry<'a> {
     /// The group's committed offset.
     pub committed: Option<i64>,
     /// The log's offsets, or `None` if the partition is unreachable.
-    pub log: Option<Log>,
+    pub log: Option<LogOffsets>,
     /// The group's lag.
-    pub count: Count,
+    pub count: PartitionLag,
     /// The member to which the partition is assigned.
     pub member: Option<&'a str>,
 }
 
-fn seconds(waiting_ms: Option<u64>) -> Value {
+fn millis_to_json_seconds(waiting_ms: Option<u64>) -> Value {
     waiting_ms.map_or(Value::Null, |ms| json!(ms as f64 / 1e3))
 }
 
@@ -36,7 +36,7 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
         unreachable_partitions,
     } = sum;
     let value = json!({
-        "records": records, "is_upper_bound": is_upper_bound, "seconds": seconds(*time_lag_ms), "lost": deleted_unread_offsets,
+        "records": records, "is_upper_bound": is_upper_bound, "seconds": millis_to_json_seconds(*time_lag_ms), "lost": deleted_unread_offsets,
         "in_transactions": unstable_offsets, "unreachable": unreachable_partitions,
     });
     if let Value::Object(fields) = value { fields } else { Map::new() }
@@ -49,7 +49,7 @@ fn trend_to_json(trend: &Trend) -> Value {
     let rounded = |number: f64| (number * 100.0).round() / 100.0;
     json!({
         "state": trend.direction.name(), "records_per_minute": rounded(trend.records_per_minute),
-        "seconds_per_minute": rounded(trend.seconds_per_minute), "caught_up_in_s": caught_up_in, "text": trend.describe(),
+        "seconds_per_minute": rounded(trend.lag_seconds_per_minute), "caught_up_in_s": caught_up_in, "text": trend.describe(),
     })
 }
 
@@ -57,12 +57,12 @@ fn trend_to_json(trend: &Trend) -> Value {
 /// which `may_know` returns true are reported. The group's trend and its past hour of total lag are included only if no
 /// topic was filtered out.
 #[must_use]
-pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
-    let Sample { sampled_at, topics } = history.last_sample();
+pub fn summary_report(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
+    let GroupLagSample { sampled_at, topics } = history.last_sample();
     let (minute, _) = history.recent_totals().last()?;
     let (mut total, mut reports) = (TotalLag::default(), Vec::new());
     for (topic, of_topic) in topics.iter().filter(|(topic, _)| may_know(topic)) {
-        total.include(of_topic);
+        total.merge(of_topic);
         let mut fields = total_to_json(of_topic);
         fields.insert("topic".to_owned(), json!(&**topic));
         reports.push(Value::Object(fields));
@@ -84,7 +84,7 @@ pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option
             json!({
                 "from_ms": first * MINUTE_MS, "step_ms": MINUTE_MS,
                 "records": measures.iter().map(|measure| measure.records).collect::<Vec<_>>(),
-                "seconds": measures.iter().map(|measure| seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
+                "seconds": measures.iter().map(|measure| millis_to_json_seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
             }),
         );
     }
@@ -93,15 +93,20 @@ pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option
 
 /// Reports a group's current lag, with its partitions and history.
 #[must_use]
-pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &Trend, history: &[LagSeries]) -> Value {
+pub fn detailed_report(
+    now: Timestamp,
+    partitions: &[PartitionLagEntry<'_>],
+    trend: &Trend,
+    history: &[LagSeries],
+) -> Value {
     let mut total = TotalLag::default();
-    partitions.iter().for_each(|entry| total.add(&entry.count, now));
+    partitions.iter().for_each(|entry| total.add_partition(&entry.count, now));
     let partition_json = |entry: &PartitionLagEntry<'_>| {
         let (count, log) = (&entry.count, entry.log);
         json!({
             "topic": entry.topic, "partition": entry.partition, "state": count.state.name(),
             "committed": entry.committed, "log_start": log.map(|log| log.start), "log_end": log.map(|log| log.end),
-            "records": count.records, "is_upper_bound": count.is_upper_bound, "seconds": seconds(count.time_lag_ms(now)),
+            "records": count.records, "is_upper_bound": count.is_upper_bound, "seconds": millis_to_json_seconds(count.time_lag_ms(now)),
             "lost": count.deleted_unread_offsets, "in_transactions": count.unstable_offsets, "member": entry.member,
         })
     };
@@ -110,14 +115,14 @@ pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &T
     let most_lagging = furthest.map(|entry| {
         json!({
             "topic": entry.topic, "partition": entry.partition, "member": entry.member, "records": entry.count.records,
-            "seconds": seconds(entry.count.time_lag_ms(now)),
+            "seconds": millis_to_json_seconds(entry.count.time_lag_ms(now)),
         })
     });
     let of_series = |series: &LagSeries| {
         json!({
             "topic": &*series.topic, "partition": series.partition, "from_ms": series.start_ms, "step_ms": series.step_ms,
             "records": series.samples.iter().map(|measure| measure.records).collect::<Vec<_>>(),
-            "seconds": series.samples.iter().map(|measure| seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
+            "seconds": series.samples.iter().map(|measure| millis_to_json_seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
         })
     };
     let mut report = total_to_json(&total);
@@ -131,21 +136,21 @@ pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &T
 
 #[cfg(test)]
 mod tests {
-    use super::{PartitionLagEntry, described, listed};
-    use crate::count::{Count, Log, count};
+    use super::{PartitionLagEntry, detailed_report, summary_report};
+    use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
     use crate::history::GroupHistory;
     use crate::scan::ReadableRecords;
     use crate::trend::Trend;
     use std::collections::BTreeMap;
     use types::Timestamp;
 
-    const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
+    const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
 
-    fn lag_from(committed: i64) -> Count {
+    fn lag_from(committed: i64) -> PartitionLag {
         let records = u64::try_from(100 - committed).expect("the committed offset should not be past the log end");
-        count(
+        compute_partition_lag(
             Some(committed),
-            &LOG,
+            &LOG_OFFSETS,
             Some(&ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(0)) }),
             0,
         )
@@ -157,12 +162,12 @@ mod tests {
             topic: "rides",
             partition,
             committed: Some(committed),
-            log: Some(LOG),
+            log: Some(LOG_OFFSETS),
             count: lag_from(committed),
             member,
         };
         let partitions = [entry(0, 100, None), entry(1, 40, Some("b")), entry(2, 90, Some("c"))];
-        let report = described(Timestamp(2_500), &partitions, &Trend::from_samples(std::iter::empty()), &[]);
+        let report = detailed_report(Timestamp(2_500), &partitions, &Trend::from_samples(std::iter::empty()), &[]);
         assert_eq!((report["records"].as_u64(), report["seconds"].as_f64()), (Some(70), Some(2.5)));
         assert_eq!(
             (report["most_lagging"]["partition"].as_i64(), report["most_lagging"]["member"].as_str()),
@@ -170,7 +175,7 @@ mod tests {
         );
         assert_eq!(report["partitions"][0]["state"], "committed");
         assert!(
-            described(Timestamp(0), &partitions[..1], &Trend::from_samples(std::iter::empty()), &[])["most_lagging"]
+            detailed_report(Timestamp(0), &partitions[..1], &Trend::from_samples(std::iter::empty()), &[])["most_lagging"]
                 .is_null()
         );
     }
@@ -178,13 +183,13 @@ mod tests {
     #[test]
     fn unauthorized_topic_is_omitted() {
         let mut history = GroupHistory::default();
-        assert!(listed(&history, &|_| true).is_none());
+        assert!(summary_report(&history, &|_| true).is_none());
         let topics =
             [("rides", 40), ("secret", 10)].map(|(topic, committed)| (topic.into(), vec![lag_from(committed)]));
         history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
-        let all = listed(&history, &|_| true).expect("the history should have a sample");
+        let all = summary_report(&history, &|_| true).expect("the history should have a sample");
         assert_eq!((all["records"].as_u64(), all["recent"]["records"][0].as_u64()), (Some(150), Some(150)));
-        let some = listed(&history, &|topic| topic == "rides").expect("the history should have a sample");
+        let some = summary_report(&history, &|topic| topic == "rides").expect("the history should have a sample");
         assert_eq!((some["records"].as_u64(), some["topics"].as_array().map(Vec::len)), (Some(60), Some(1)));
         assert!(some["recent"].is_null() && !some.to_string().contains("secret"));
     }

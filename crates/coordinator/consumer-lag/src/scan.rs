@@ -58,7 +58,7 @@ impl BatchScan {
 
     /// Returns the next offset to scan.
     #[must_use]
-    pub fn next(&self) -> i64 {
+    pub fn next_offset(&self) -> i64 {
         self.next
     }
 

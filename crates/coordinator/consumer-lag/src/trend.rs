@@ -22,7 +22,7 @@ pub struct Trend {
     /// Growth of the record lag per minute. Negative if it is shrinking.
     pub records_per_minute: f64,
     /// Growth of the time lag, in seconds per minute.
-    pub seconds_per_minute: f64,
+    pub lag_seconds_per_minute: f64,
 }
 
 /// The direction of a lag trend.
@@ -69,12 +69,13 @@ impl Trend {
     pub fn from_samples(samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>) -> Trend {
         let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         last.reverse();
-        let records = slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
-        let seconds = slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))));
+        let records = least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
+        let seconds =
+            least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))));
         let trend = |direction| Trend {
             direction,
             records_per_minute: records.unwrap_or(0.0),
-            seconds_per_minute: seconds.unwrap_or(0.0),
+            lag_seconds_per_minute: seconds.unwrap_or(0.0),
         };
         let newest = last.last().map(|(_, measure)| *measure).unwrap_or_default();
         let (Some(left), Some(by_records)) = (newest.records, records) else { return trend(TrendDirection::Unknown) };
@@ -102,10 +103,10 @@ impl Trend {
             TrendDirection::Unknown => "has no trend yet".to_owned(),
             TrendDirection::CaughtUp => "is caught up".to_owned(),
             TrendDirection::KeepingUp => "is keeping up".to_owned(),
-            TrendDirection::CatchingUp { seconds } => format!("will catch up in about {}", duration(seconds)),
+            TrendDirection::CatchingUp { seconds } => format!("will catch up in about {}", format_duration(seconds)),
             TrendDirection::Steady => "has a steady lag".to_owned(),
-            TrendDirection::FallingBehind if self.seconds_per_minute >= 0.5 => {
-                format!("is falling behind by {:.0} s per minute", self.seconds_per_minute)
+            TrendDirection::FallingBehind if self.lag_seconds_per_minute >= 0.5 => {
+                format!("is falling behind by {:.0} s per minute", self.lag_seconds_per_minute)
             }
             TrendDirection::FallingBehind => {
                 format!("is falling behind by {:.0} records per minute", self.records_per_minute)
@@ -117,7 +118,7 @@ impl Trend {
 
 /// Formats a duration for display, using the largest suitable unit.
 #[must_use]
-pub fn duration(seconds: f64) -> String {
+pub fn format_duration(seconds: f64) -> String {
     let units = [("day", 86_400.0), ("hour", 3_600.0), ("minute", 60.0)];
     let (name, length) = units.into_iter().find(|(_, length)| seconds >= 1.5 * length).unwrap_or(("second", 1.0));
     let count = (seconds / length).round().max(1.0);
@@ -125,7 +126,7 @@ pub fn duration(seconds: f64) -> String {
 }
 
 /// Returns the least-squares slope per minute, or `None` if there are too few points.
-fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
+fn least_squares_slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     let points: Vec<(i64, f64)> = points.collect();
     let first = points.first()?.0;
     let count = points.len() as f64;
@@ -149,7 +150,7 @@ pub struct LagMeasurement {
 
 #[cfg(test)]
 mod tests {
-    use super::{Trend, duration};
+    use super::{Trend, format_duration};
     use crate::trend::LagMeasurement;
 
     /// Returns the description of the trend for ten minutes of samples. `records` and `seconds` define the record lag
@@ -186,6 +187,6 @@ mod tests {
     fn durations_use_the_largest_suitable_unit() {
         let cases =
             [(0.2, "1 second"), (80.0, "80 seconds"), (720.0, "12 minutes"), (7_200.0, "2 hours"), (2e5, "2 days")];
-        assert_eq!(cases.map(|(seconds, _)| duration(seconds)), cases.map(|(_, text)| text));
+        assert_eq!(cases.map(|(seconds, _)| format_duration(seconds)), cases.map(|(_, text)| text));
     }
 }

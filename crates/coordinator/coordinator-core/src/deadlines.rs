@@ -35,13 +35,13 @@ impl<K: Clone + Ord> Deadlines<K> {
 
     /// Returns the earliest deadline.
     #[must_use]
-    pub fn next(&self) -> Option<Monotonic> {
+    pub fn earliest(&self) -> Option<Monotonic> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Removes and returns the key with the earliest deadline, if it is due.
     pub fn pop_due(&mut self, now: Monotonic) -> Option<K> {
-        if self.next()? > now {
+        if self.earliest()? > now {
             return None;
         }
         let (_, key) = self.by_time.pop_first()?;
@@ -74,7 +74,7 @@ mod tests {
         deadlines.schedule("a", Monotonic(30));
         deadlines.schedule("b", Monotonic(40));
         deadlines.schedule("a", Monotonic(10));
-        assert_eq!((deadlines.len(), deadlines.next()), (2, Some(Monotonic(10))));
+        assert_eq!((deadlines.len(), deadlines.earliest()), (2, Some(Monotonic(10))));
         assert_eq!(deadlines.pop_due(Monotonic(9)), None);
         assert_eq!(deadlines.pop_due(Monotonic(25)), Some("a"));
         assert_eq!(deadlines.pop_due(Monotonic(25)), Some("b"));

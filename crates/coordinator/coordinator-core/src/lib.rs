@@ -43,13 +43,13 @@ pub struct PendingRequestId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic time, for deadlines.
-    pub mono: Monotonic,
+    pub monotonic: Monotonic,
     /// Wall-clock time, for timestamps in records.
     pub wall: Timestamp,
 }
 
 /// Identifies a transaction within a partition: the producer ID and epoch.
-pub type Transaction = (ProducerId, ProducerEpoch);
+pub type ProducerIdAndEpoch = (ProducerId, ProducerEpoch);
 
 /// The source of a record that is being applied. A transactional record takes effect only when its transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,21 +57,21 @@ pub enum RecordOrigin {
     /// The record was just produced by the running state machine, rather than read from the log.
     Live {
         /// The transaction that the record belongs to, if any.
-        transaction: Option<Transaction>,
+        transaction: Option<ProducerIdAndEpoch>,
     },
     /// The record was read from the log while loading the shard.
     Loaded {
         /// The record's offset.
         offset: Offset,
         /// The transaction that the record's batch belongs to, if any.
-        transaction: Option<Transaction>,
+        transaction: Option<ProducerIdAndEpoch>,
     },
 }
 
 impl RecordOrigin {
     /// Returns the transaction that the record belongs to, if any.
     #[must_use]
-    pub fn transaction(self) -> Option<Transaction> {
+    pub fn transaction(self) -> Option<ProducerIdAndEpoch> {
         match self {
             RecordOrigin::Live { transaction } | RecordOrigin::Loaded { transaction, .. } => transaction,
         }
@@ -92,7 +92,7 @@ pub enum TransactionOutcome {
 pub struct TransactionEnd {
     /// The producer ID and the epoch in the marker. The epoch is either the transaction's own epoch or a later epoch
     /// that fences the producer.
-    pub transaction: Transaction,
+    pub transaction: ProducerIdAndEpoch,
     /// Whether the transaction commits or aborts.
     pub outcome: TransactionOutcome,
     /// The epoch of the transaction coordinator that ends the transaction.
@@ -136,26 +136,26 @@ pub trait StateMachine {
 /// The records, responses, timers and post-commit actions that one operation on a state machine produced. The shard
 /// executes them after the operation returns.
 pub struct Effects<M: StateMachine + ?Sized> {
-    pub(crate) changes: Vec<Change<M::Record>>,
+    pub(crate) log_changes: Vec<LogChange<M::Record>>,
     /// For each atomic part (a run of changes that must go into the same batch), the total number of changes up to the
     /// end of that part. See `end_atomic_part`.
     pub(crate) atomic_part_ends: Vec<usize>,
     pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, Monotonic)>,
-    pub(crate) actions: Vec<M::PostCommitAction>,
+    pub(crate) post_commit_actions: Vec<M::PostCommitAction>,
 }
 
 /// A record or transaction marker that a state machine operation writes to the log.
-pub(crate) enum Change<R> {
-    Record { record: R, is_applied: bool, transaction: Option<Transaction> },
+pub(crate) enum LogChange<R> {
+    Record { record: R, is_applied: bool, transaction: Option<ProducerIdAndEpoch> },
     End(TransactionEnd),
 }
 
-impl<R> Change<R> {
+impl<R> LogChange<R> {
     fn record(&self) -> Option<&R> {
         match self {
-            Change::Record { record, .. } => Some(record),
-            Change::End(_) => None,
+            LogChange::Record { record, .. } => Some(record),
+            LogChange::End(_) => None,
         }
     }
 }
@@ -163,11 +163,11 @@ impl<R> Change<R> {
 impl<M: StateMachine + ?Sized> Default for Effects<M> {
     fn default() -> Self {
         Self {
-            changes: Vec::new(),
+            log_changes: Vec::new(),
             atomic_part_ends: Vec::new(),
             replies: Vec::new(),
             timers: Vec::new(),
-            actions: Vec::new(),
+            post_commit_actions: Vec::new(),
         }
     }
 }
@@ -175,36 +175,36 @@ impl<M: StateMachine + ?Sized> Default for Effects<M> {
 impl<M: StateMachine + ?Sized> Effects<M> {
     /// Appends a record. The shard applies the record to the state machine as soon as the current operation returns.
     pub fn append(&mut self, record: M::Record) {
-        self.changes.push(Change::Record { record, is_applied: false, transaction: None });
+        self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: None });
     }
 
     /// Appends a record that takes effect when `transaction` commits. Transactional records must not share an atomic
     /// part (see `end_atomic_part`) with other kinds of records.
-    pub fn append_in_transaction(&mut self, record: M::Record, transaction: Transaction) {
-        self.changes.push(Change::Record { record, is_applied: false, transaction: Some(transaction) });
+    pub fn append_in_transaction(&mut self, record: M::Record, transaction: ProducerIdAndEpoch) {
+        self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: Some(transaction) });
     }
 
     /// Ends a transaction in this partition.
     pub fn end_transaction(&mut self, end: TransactionEnd) {
-        self.changes.push(Change::End(end));
+        self.log_changes.push(LogChange::End(end));
     }
 
     /// Appends a record for a change that the current operation has already made to the state. The record is written to
     /// the log but not applied again.
     pub fn append_applied(&mut self, record: M::Record) {
-        self.changes.push(Change::Record { record, is_applied: true, transaction: None });
+        self.log_changes.push(LogChange::Record { record, is_applied: true, transaction: None });
     }
 
     /// Ends an atomic part: a run of records that must be written in the same batch. Records appended after this call
     /// may go into a later batch, so a crash can lose them while keeping the earlier records. Without this call, all
     /// records of an operation go into one batch, however large.
     pub fn end_atomic_part(&mut self) {
-        self.atomic_part_ends.push(self.changes.len());
+        self.atomic_part_ends.push(self.log_changes.len());
     }
 
     /// Schedules `action` to run once everything staged or appended so far is committed.
     pub fn after_commit(&mut self, action: M::PostCommitAction) {
-        self.actions.push(action);
+        self.post_commit_actions.push(action);
     }
 
     /// Responds to a request once everything staged or appended so far is committed.
@@ -220,12 +220,12 @@ impl<M: StateMachine + ?Sized> Effects<M> {
 
     /// Returns the records appended so far. Used by tests and by operations that are composed of other operations.
     pub fn records(&self) -> impl Iterator<Item = &M::Record> {
-        self.changes.iter().filter_map(Change::record)
+        self.log_changes.iter().filter_map(LogChange::record)
     }
 
     /// Returns the post-commit actions so far, for tests.
     pub fn actions(&self) -> &[M::PostCommitAction] {
-        &self.actions
+        &self.post_commit_actions
     }
 
     /// Returns the responses so far, for tests.

@@ -2,8 +2,8 @@
 //! depend on are committed.
 
 use crate::{
-    Change, Deadlines, Effects, Now, PendingRequestId, RecordOrigin, StateMachine, Transaction, TransactionEnd,
-    TransactionOutcome,
+    Deadlines, Effects, LogChange, Now, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, StateMachine,
+    TransactionEnd, TransactionOutcome,
 };
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,7 +27,7 @@ pub enum BatchKind {
     /// Non-transactional records, which take effect immediately.
     Plain,
     /// Records of a transaction.
-    InTransaction(Transaction),
+    InTransaction(ProducerIdAndEpoch),
     /// The marker that ends a transaction.
     End(TransactionEnd),
 }
@@ -70,7 +70,7 @@ enum DeferredEvent<M: StateMachine> {
 pub struct Shard<M: StateMachine> {
     machine: M,
     timers: Deadlines<M::Timer>,
-    staged: VecDeque<StagedChange<M::Record>>,
+    staged_changes: VecDeque<StagedChange<M::Record>>,
     /// Number of changes staged since the shard opened. The next field counts how many of them have been appended to
     /// the log.
     staged_count: u64,
@@ -81,7 +81,7 @@ pub struct Shard<M: StateMachine> {
     /// Number of changes in the batch that was taken but not yet reported as appended.
     appending_count: u64,
     /// Held responses and actions, ordered by the position they wait for.
-    deferred: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
+    deferred_events: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
     ready: Vec<ReadyResponse<M::Reply>>,
     ready_actions: Vec<M::PostCommitAction>,
     log_end: Offset,
@@ -94,12 +94,12 @@ impl<M: StateMachine> Shard<M> {
         Self {
             machine,
             timers: Deadlines::default(),
-            staged: VecDeque::new(),
+            staged_changes: VecDeque::new(),
             staged_count: 0,
             appended_count: 0,
             appendable_count: 0,
             appending_count: 0,
-            deferred: VecDeque::new(),
+            deferred_events: VecDeque::new(),
             ready: Vec::new(),
             ready_actions: Vec::new(),
             log_end: Offset::ZERO,
@@ -108,7 +108,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Replays a record from the log while loading.
-    pub fn load(&mut self, record: &M::Record, origin: RecordOrigin) {
+    pub fn replay_record(&mut self, record: &M::Record, origin: RecordOrigin) {
         self.machine.apply(record, origin);
     }
 
@@ -118,7 +118,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Finishes loading at `log_end`. Must be called before the first decision.
-    pub fn open(&mut self, now: Now, log_end: Offset, high_watermark: Offset) {
+    pub fn finish_loading(&mut self, now: Now, log_end: Offset, high_watermark: Offset) {
         self.log_end = log_end;
         self.high_watermark = high_watermark;
         let mut effects = Effects::default();
@@ -142,13 +142,13 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn apply_effects(&mut self, effects: Effects<M>) {
-        let Effects { changes, atomic_part_ends, replies, timers, actions } = effects;
-        let count = changes.len();
+        let Effects { log_changes, atomic_part_ends, replies, timers, post_commit_actions } = effects;
+        let count = log_changes.len();
         let mut atomic_part_ends = atomic_part_ends.into_iter().chain([count]).peekable();
-        for (at, change) in changes.into_iter().enumerate() {
-            let (record, kind) = self.apply(change);
+        for (at, change) in log_changes.into_iter().enumerate() {
+            let (record, kind) = self.apply_change(change);
             while atomic_part_ends.next_if(|end| *end <= at).is_some() {}
-            self.staged.push_back(StagedChange {
+            self.staged_changes.push_back(StagedChange {
                 record,
                 kind,
                 ends_atomic_part: atomic_part_ends.peek() == Some(&(at + 1)),
@@ -168,32 +168,35 @@ impl<M: StateMachine> Shard<M> {
         } else {
             ReleaseCondition::Committed(self.log_end)
         };
-        let all = replies.into_iter().map(DeferredEvent::Reply).chain(actions.into_iter().map(DeferredEvent::Action));
+        let all = replies
+            .into_iter()
+            .map(DeferredEvent::Reply)
+            .chain(post_commit_actions.into_iter().map(DeferredEvent::Action));
         for event in all {
             if condition == ReleaseCondition::Committed(self.log_end) && self.log_end <= self.high_watermark {
-                self.release(event);
+                self.release_deferred_event(event);
             } else {
-                self.deferred.push_back((condition, event));
+                self.deferred_events.push_back((condition, event));
             }
         }
     }
 
-    fn apply(&mut self, change: Change<M::Record>) -> (Option<M::Record>, BatchKind) {
+    fn apply_change(&mut self, change: LogChange<M::Record>) -> (Option<M::Record>, BatchKind) {
         match change {
-            Change::Record { record, is_applied, transaction } => {
+            LogChange::Record { record, is_applied, transaction } => {
                 if !is_applied {
                     self.machine.apply(&record, RecordOrigin::Live { transaction });
                 }
                 (Some(record), transaction.map_or(BatchKind::Plain, BatchKind::InTransaction))
             }
-            Change::End(end) => {
+            LogChange::End(end) => {
                 self.machine.end_transaction(end.transaction.0, end.outcome);
                 (None, BatchKind::End(end))
             }
         }
     }
 
-    fn release(&mut self, event: DeferredEvent<M>) {
+    fn release_deferred_event(&mut self, event: DeferredEvent<M>) {
         match event {
             DeferredEvent::Reply(release) => self.ready.push(release),
             DeferredEvent::Action(action) => self.ready_actions.push(action),
@@ -202,7 +205,7 @@ impl<M: StateMachine> Shard<M> {
 
     /// Fires all timers that are due.
     pub fn tick(&mut self, now: Now) {
-        while let Some(timer) = self.timers.pop_due(now.mono) {
+        while let Some(timer) = self.timers.pop_due(now.monotonic) {
             let mut effects = Effects::default();
             self.machine.on_timer(now, &timer, &mut effects);
             self.apply_effects(effects);
@@ -211,7 +214,7 @@ impl<M: StateMachine> Shard<M> {
 
     /// Returns when [`Shard::tick`] must next be called.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.timers.next()
+        self.timers.earliest()
     }
 
     /// Returns the next batch to append, if any.
@@ -223,9 +226,9 @@ impl<M: StateMachine> Shard<M> {
         if self.appending_count > 0 {
             return None;
         }
-        let kind = self.staged.front()?.kind;
+        let kind = self.staged_changes.front()?.kind;
         let (mut bytes, mut count) = (0, 0);
-        for (at, staged) in self.staged.iter().enumerate() {
+        for (at, staged) in self.staged_changes.iter().enumerate() {
             if at > 0 && (staged.kind != kind || staged.record.is_none()) {
                 count = at;
                 break;
@@ -247,7 +250,7 @@ impl<M: StateMachine> Shard<M> {
             return None;
         }
         self.appending_count = count as u64;
-        let records = self.staged.drain(..count).filter_map(|staged| staged.record).collect();
+        let records = self.staged_changes.drain(..count).filter_map(|staged| staged.record).collect();
         Some(StagedBatch { records, kind })
     }
 
@@ -256,7 +259,7 @@ impl<M: StateMachine> Shard<M> {
         self.appended_count += self.appending_count;
         self.appending_count = 0;
         self.log_end = log_end;
-        for (condition, _) in &mut self.deferred {
+        for (condition, _) in &mut self.deferred_events {
             match *condition {
                 ReleaseCondition::Staged(count) if count <= self.appended_count => {
                     *condition = ReleaseCondition::Committed(log_end)
@@ -270,12 +273,12 @@ impl<M: StateMachine> Shard<M> {
     /// Reports that the log is committed below `high_watermark`.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
-        while let Some((ReleaseCondition::Committed(offset), _)) = self.deferred.front() {
+        while let Some((ReleaseCondition::Committed(offset), _)) = self.deferred_events.front() {
             if *offset > self.high_watermark {
                 break;
             }
-            if let Some((_, event)) = self.deferred.pop_front() {
-                self.release(event);
+            if let Some((_, event)) = self.deferred_events.pop_front() {
+                self.release_deferred_event(event);
             }
         }
     }
@@ -292,20 +295,20 @@ impl<M: StateMachine> Shard<M> {
 
     /// Returns the number of changes that are applied but not yet in the log.
     pub fn staged_len(&self) -> usize {
-        self.staged.len() + usize::try_from(self.appending_count).unwrap_or(usize::MAX)
+        self.staged_changes.len() + usize::try_from(self.appending_count).unwrap_or(usize::MAX)
     }
 
     /// Returns the number of responses and actions that wait for a commit.
     pub fn deferred_len(&self) -> usize {
-        self.deferred.len()
+        self.deferred_events.len()
     }
 }
 
 impl<M: StateMachine> fmt::Debug for Shard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shard")
-            .field("staged", &self.staged.len())
-            .field("held", &self.deferred.len())
+            .field("staged", &self.staged_changes.len())
+            .field("held", &self.deferred_events.len())
             .field("log_end", &self.log_end)
             .field("high_watermark", &self.high_watermark)
             .finish_non_exhaustive()

@@ -50,13 +50,13 @@ pub trait TestDriver {
     fn check_same_state(&self, live: &Self::Machine, folded: &Self::Machine) -> Result<(), String>;
 }
 
-struct Log<R> {
+struct InMemoryLog<R> {
     /// The log's entries, each with the kind of its batch. The record is `None` for a transaction marker.
     entries: Vec<(Option<R>, BatchKind)>,
     committed: usize,
 }
 
-impl<R> Log<R> {
+impl<R> InMemoryLog<R> {
     fn append(&mut self, batch: StagedBatch<R>) {
         let StagedBatch { records, kind } = batch;
         match kind {
@@ -73,10 +73,10 @@ impl<R> Log<R> {
 /// Panics if a check fails. The message includes the seed and the step.
 pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
-    let mut log = Log { entries: Vec::new(), committed: 0 };
-    let mut now = Now { mono: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
+    let mut log = InMemoryLog { entries: Vec::new(), committed: 0 };
+    let mut now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
     let mut shard = Shard::new(script.new_machine());
-    shard.open(now, Offset::ZERO, Offset::ZERO);
+    shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
     // For each pending request, the number of records that the state machine had produced before the request arrived.
     let mut open: BTreeMap<PendingRequestId, usize> = BTreeMap::new();
     for step in 0..steps {
@@ -91,21 +91,21 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             }
             70..90 => {
                 log.committed = log.entries.len();
-                shard.on_high_watermark(offset(log.committed));
+                shard.on_high_watermark(count_to_offset(log.committed));
             }
             90..98 => {
                 let ms = 1 << rng.below(16);
-                now = Now { mono: now.mono.plus_millis(ms), wall: now.wall.plus_millis(ms) };
+                now = Now { monotonic: now.monotonic.plus_millis(ms), wall: now.wall.plus_millis(ms) };
                 shard.tick(now);
                 assert!(
-                    shard.next_deadline().is_none_or(|at| at > now.mono),
+                    shard.next_deadline().is_none_or(|at| at > now.monotonic),
                     "{}: a due timer was not fired",
                     context()
                 );
             }
             _ => {
                 append_all(&mut shard, &mut log);
-                let folded = replay(script, &log, now);
+                let folded = replay_log(script, &log, now);
                 if let Err(reason) = script.check_same_state(shard.machine(), folded.machine()) {
                     panic!("{}: the replayed state differs from the live state: {reason}", context());
                 }
@@ -116,7 +116,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
         }
         if let Some(batch) = shard.take_batch() {
             log.append(batch);
-            shard.on_appended(offset(log.entries.len()));
+            shard.on_appended(count_to_offset(log.entries.len()));
         }
         for release in shard.take_ready_responses() {
             let decided = open.remove(&release.request_id);
@@ -134,23 +134,23 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
     }
 }
 
-fn offset(count: usize) -> Offset {
+fn count_to_offset(count: usize) -> Offset {
     Offset(i64::try_from(count).expect("the record count should fit in an i64"))
 }
 
-fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
+fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut InMemoryLog<M::Record>) {
     while shard.staged_len() > 0 {
-        shard.on_high_watermark(offset(log.entries.len()));
+        shard.on_high_watermark(count_to_offset(log.entries.len()));
         let batch = shard.take_batch().expect("a staged batch should be available once everything is committed");
         log.append(batch);
-        shard.on_appended(offset(log.entries.len()));
+        shard.on_appended(count_to_offset(log.entries.len()));
     }
     log.committed = log.entries.len();
 }
 
-fn replay<S: TestDriver>(
+fn replay_log<S: TestDriver>(
     script: &mut S,
-    log: &Log<<S::Machine as StateMachine>::Record>,
+    log: &InMemoryLog<<S::Machine as StateMachine>::Record>,
     now: Now,
 ) -> Shard<S::Machine> {
     let mut shard = Shard::new(script.new_machine());
@@ -158,14 +158,17 @@ fn replay<S: TestDriver>(
         match (record, *kind) {
             (_, BatchKind::End(end)) => shard.load_transaction_end(end.transaction.0, end.outcome),
             (Some(record), BatchKind::InTransaction(transaction)) => {
-                shard.load(record, RecordOrigin::Loaded { offset: offset(at), transaction: Some(transaction) });
+                shard.replay_record(
+                    record,
+                    RecordOrigin::Loaded { offset: count_to_offset(at), transaction: Some(transaction) },
+                );
             }
             (Some(record), BatchKind::Plain) => {
-                shard.load(record, RecordOrigin::Loaded { offset: offset(at), transaction: None });
+                shard.replay_record(record, RecordOrigin::Loaded { offset: count_to_offset(at), transaction: None });
             }
             (None, _) => unreachable!("only a transaction marker has no record"),
         }
     }
-    shard.open(now, offset(log.entries.len()), offset(log.entries.len()));
+    shard.finish_loading(now, count_to_offset(log.entries.len()), count_to_offset(log.entries.len()));
     shard
 }

@@ -1,6 +1,6 @@
 //! Handles OffsetFetch, one group at a time.
 
-use crate::groups::offsets::Committed;
+use crate::groups::offsets::CommittedOffset;
 use crate::groups::share::no_offsets_error;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
@@ -41,7 +41,7 @@ impl Groups {
         }
         let topics = match &request.topics {
             Some(topics) => topics.iter().map(|topic| self.fetch_topic(group, topic, require_stable)).collect(),
-            None => self.fetch_all(group, require_stable),
+            None => self.fetch_all_offsets(group, require_stable),
         };
         let response = OffsetFetchResponseGroup {
             group_id: Cow::Owned(group.to_owned()),
@@ -58,11 +58,11 @@ impl Groups {
         require_stable: bool,
     ) -> OffsetFetchResponseTopics<'static> {
         let partitions = topic.partition_indexes.iter().map(|partition| {
-            let is_its = |known: &&Committed| {
+            let is_its = |known: &&CommittedOffset| {
                 known.topic_id == topic.topic_id || known.topic_id == Uuid::ZERO || topic.topic_id == Uuid::ZERO
             };
             let known = self.offsets.get(group, &topic.name, *partition).filter(is_its);
-            self.fetched(group, &topic.name, *partition, known, require_stable)
+            self.fetch_partition_offset(group, &topic.name, *partition, known, require_stable)
         });
         OffsetFetchResponseTopics {
             name: Cow::Owned(topic.name.to_string()),
@@ -75,14 +75,14 @@ impl Groups {
     /// Returns the group's committed offsets for all topics. With `require_stable`, the result also lists partitions
     /// whose first offset commit is still in an open transaction. If those partitions were omitted, a consumer would
     /// assume that nothing is committed and restart from the beginning.
-    fn fetch_all(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
+    fn fetch_all_offsets(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.group_partitions(group) {
             let known = self.offsets.get(group, topic, partition);
             if known.is_none() && !require_stable {
                 continue;
             }
-            let fetched = self.fetched(group, topic, partition, known, require_stable);
+            let fetched = self.fetch_partition_offset(group, topic, partition, known, require_stable);
             match topics.last_mut().filter(|last| last.name == *topic) {
                 Some(last) => last.partitions.push(fetched),
                 None => topics.push(OffsetFetchResponseTopics {
@@ -95,12 +95,12 @@ impl Groups {
         topics
     }
 
-    fn fetched(
+    fn fetch_partition_offset(
         &self,
         group: &str,
         topic: &str,
         partition: i32,
-        known: Option<&Committed>,
+        known: Option<&CommittedOffset>,
         require_stable: bool,
     ) -> OffsetFetchResponsePartitions<'static> {
         let none = OffsetFetchResponsePartitions {

@@ -10,7 +10,7 @@ pub mod streams;
 
 use crate::group_id::GroupId;
 use crate::groups::classic::{ClassicGroup, StepContext};
-use crate::groups::consumer::{ConsumerGroup, GroupConfigOverrides, Sessions, TopicHashes};
+use crate::groups::consumer::{ConsumerGroup, ConsumerRuntimeState, GroupConfigOverrides, TopicHashes};
 use crate::groups::offsets::Offsets;
 use crate::groups::share::ShareGroup;
 use crate::groups::step::ReplayableGroup;
@@ -47,7 +47,7 @@ pub enum Group {
     /// A classic group, whose members compute the assignment themselves.
     Classic(ClassicGroup),
     /// A consumer group, whose assignment the coordinator computes (KIP-848).
-    Consumer(ConsumerGroup, Sessions),
+    Consumer(ConsumerGroup, ConsumerRuntimeState),
     /// A streams group, whose members are assigned tasks of an application's topology (KIP-1071).
     Streams(StreamsGroup, SoftState),
     /// A share group, whose members consume the same partitions cooperatively (KIP-932).
@@ -97,7 +97,7 @@ pub enum Reply {
     /// This shard's part of the StreamsGroupDescribe response.
     StreamsDescribe(Vec<m::streams_group_describe_response::DescribedGroup<'static>>),
     /// The ShareGroupHeartbeat response.
-    ShareHeartbeat(Box<share::Heartbeat>),
+    ShareHeartbeat(Box<share::HeartbeatOutcome>),
     /// This shard's part of the ShareGroupDescribe response.
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
     /// The partitions for which a share group has state.
@@ -107,7 +107,7 @@ pub enum Reply {
     AlterShareOffsets(share::AlterOffsetsResult),
     /// The group coordinator's intermediate result for DeleteShareGroupOffsets. The share coordinator must delete the
     /// state of the listed topics next.
-    ShareDeleted(share::Deleted),
+    ShareDeleted(share::ShareStateDeletion),
     /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
     DeletingShareGroups(Vec<(String, share::PartitionsByTopicId)>),
     /// This shard's part of the DeleteGroups response.
@@ -273,7 +273,7 @@ impl Groups {
         id: &str,
         now: Now,
         effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ConsumerGroup, &'a mut Sessions, consumer::StepContext<'a>)> {
+    ) -> Option<(&'a mut ConsumerGroup, &'a mut ConsumerRuntimeState, consumer::StepContext<'a>)> {
         let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
         let step = consumer::StepContext {
             config: consumer::Config {
@@ -336,7 +336,7 @@ impl Groups {
 
     /// Returns `id` as a `GroupId`. Reuses the reference-counted string of an existing group, and otherwise allocates a
     /// new one.
-    pub(crate) fn id(&self, id: &str) -> GroupId {
+    pub(crate) fn intern_group_id(&self, id: &str) -> GroupId {
         self.groups.get_key_value(id).map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
     }
 
@@ -359,7 +359,7 @@ impl Groups {
             None => {
                 let mut group = G::default();
                 group.apply(record);
-                let id = self.id(id);
+                let id = self.intern_group_id(id);
                 self.groups.insert(id, group.into_group());
             }
         }
@@ -399,7 +399,7 @@ impl StateMachine for Groups {
                 return self.offsets.apply(key, value.as_ref(), origin);
             }
             Record::Classic(key, Some(value)) => {
-                let id = self.id(&key.group);
+                let id = self.intern_group_id(&key.group);
                 self.groups.insert(id, Group::Classic(ClassicGroup::from_record(value)));
             }
             Record::Classic(key, None) => {

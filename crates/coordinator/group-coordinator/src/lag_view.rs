@@ -1,9 +1,9 @@
 //! A group's topics and committed offsets, from which its lag is computed.
 
 use crate::groups::classic::ClassicGroup;
-use crate::groups::offsets::{Committed, TopicOffsets};
+use crate::groups::offsets::{CommittedOffset, TopicOffsets};
 use crate::groups::{Group, Groups};
-use crate::rebalance_history::Owners;
+use crate::rebalance_history::PartitionOwners;
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,19 +83,19 @@ impl Groups {
 
     /// Returns the owner of each topic-partition. Empty for a share group, whose partitions have no single owner.
     #[must_use]
-    pub fn owners(&self, id: &str) -> Owners {
+    pub fn owners(&self, id: &str) -> PartitionOwners {
         match self.groups.get(id) {
-            Some(Group::Classic(group)) => group.owners(),
-            Some(Group::Consumer(group, _)) => group.owned(&self.image),
+            Some(Group::Classic(group)) => group.partition_owners(),
+            Some(Group::Consumer(group, _)) => group.partition_owners(&self.image),
             Some(Group::Streams(group, _)) => group.input_partition_owners(),
-            Some(Group::Share(..)) | None => Owners::new(),
+            Some(Group::Share(..)) | None => PartitionOwners::new(),
         }
     }
 }
 
-fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) -> ConsumedTopic {
+fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, CommittedOffset>>) -> ConsumedTopic {
     // An offset for a deleted topic does not apply to a new topic with the same name.
-    let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id();
+    let is_its = |committed: &CommittedOffset| committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id();
     let committed = committed.into_iter().flatten().filter(|(_, committed)| is_its(committed));
     ConsumedTopic {
         id: topic.id(),
@@ -108,7 +108,7 @@ fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) 
 impl ClassicGroup {
     /// Returns the subscribed topics, if the members are consumers and their subscriptions can be parsed.
     fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
-        self.subscribed().into_iter().flatten().map(String::as_str)
+        self.known_subscribed_topics().into_iter().flatten().map(String::as_str)
     }
 }
 

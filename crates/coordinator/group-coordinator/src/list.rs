@@ -5,7 +5,7 @@ use crate::groups::offsets::Offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext, share, streams};
 use crate::{ClassicGroup, error_from_code};
 use coordinator_core::Effects;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
@@ -47,16 +47,16 @@ impl Groups {
             },
             Group::Streams(group, _) => ListedGroup {
                 group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Borrowed(streams::TYPE),
+                protocol_type: Cow::Borrowed(streams::GROUP_TYPE),
                 group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed(streams::TYPE),
+                group_type: Cow::Borrowed(streams::GROUP_TYPE),
                 ..ListedGroup::default()
             },
             Group::Share(group, _) => ListedGroup {
                 group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Borrowed(share::TYPE),
+                protocol_type: Cow::Borrowed(share::GROUP_TYPE),
                 group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed(share::TYPE),
+                group_type: Cow::Borrowed(share::GROUP_TYPE),
                 ..ListedGroup::default()
             },
         });
@@ -84,7 +84,8 @@ impl Groups {
                 Some(Group::Classic(group)) => {
                     let mut described = describe_classic(id, group);
                     if with_history {
-                        described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
+                        described.unknown_tags =
+                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
                     }
                     return described;
                 }

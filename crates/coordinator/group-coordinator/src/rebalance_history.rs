@@ -33,7 +33,7 @@ const EVENT_BYTES: usize = 40;
 const MOVE_BYTES: usize = 72;
 
 /// The owner of each partition.
-pub type Owners = BTreeMap<(Arc<str>, i32), Arc<str>>;
+pub type PartitionOwners = BTreeMap<(Arc<str>, i32), Arc<str>>;
 
 /// An event that triggered a rebalance or occurred during one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub struct Rebalance {
 #[derive(Debug, Default)]
 struct GroupRebalanceHistory {
     rebalances: VecDeque<Rebalance>,
-    owners: Owners,
+    owners: PartitionOwners,
 }
 
 impl GroupRebalanceHistory {
@@ -119,7 +119,7 @@ impl Rebalance {
             events_dropped: 0,
             moves: Vec::new(),
             moves_dropped: 0,
-            started_mono: now.mono,
+            started_mono: now.monotonic,
             sequence,
             bytes: REBALANCE_BYTES,
         }
@@ -144,7 +144,7 @@ pub struct RebalanceHistories {
 
 impl RebalanceHistories {
     /// Records an event, starting a new rebalance entry if none is in progress.
-    pub(crate) fn event(&mut self, group: &GroupId, now: Now, mut description: String) {
+    pub(crate) fn record_event(&mut self, group: &GroupId, now: Now, mut description: String) {
         if description.len() > MAX_EVENT_TEXT_BYTES {
             description.truncate(description.floor_char_boundary(MAX_EVENT_TEXT_BYTES));
             description.push_str("..");
@@ -181,7 +181,7 @@ impl RebalanceHistories {
         generation: i32,
         members: usize,
     ) {
-        self.event(group, now, description);
+        self.record_event(group, now, description);
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.events.len() + last.events_dropped == 1) {
             last.is_rebalance = false;
@@ -202,7 +202,7 @@ impl RebalanceHistories {
 
     /// Stores the new owners of a group's partitions. Each partition whose owner changed is recorded as a move in the
     /// current rebalance.
-    pub(crate) fn assigned(&mut self, group: &GroupId, mut owners: Owners) {
+    pub(crate) fn record_assignment(&mut self, group: &GroupId, mut owners: PartitionOwners) {
         let history = self.groups.entry(GroupId::clone(group)).or_default();
         if owners.len() > OWNED_MAX {
             owners.clear();
@@ -245,7 +245,8 @@ impl RebalanceHistories {
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.ended_at.is_none()) {
             last.ended_at = Some(now.wall);
-            last.duration_ms = Some(u64::try_from(now.mono.since(last.started_mono).as_millis()).unwrap_or(u64::MAX));
+            last.duration_ms =
+                Some(u64::try_from(now.monotonic.since(last.started_mono).as_millis()).unwrap_or(u64::MAX));
             last.generation = generation;
             last.members = members;
         }
@@ -264,9 +265,9 @@ impl RebalanceHistories {
         self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
     }
 
-    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::extension::REBALANCE_HISTORY`].
+    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::extension::REBALANCE_HISTORY_TAG`].
     #[must_use]
-    pub fn json(&self, group: &str) -> Vec<u8> {
+    pub fn rebalances_json(&self, group: &str) -> Vec<u8> {
         let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();
         serde_json::Value::Array(rebalances).to_string().into_bytes()
     }
@@ -300,9 +301,9 @@ mod tests {
     use super::*;
     use types::Monotonic;
 
-    const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(7) };
+    const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(7) };
 
-    fn counted(histories: &RebalanceHistories) -> usize {
+    fn total_rebalance_bytes(histories: &RebalanceHistories) -> usize {
         histories.groups.values().flat_map(|history| &history.rebalances).map(|one| one.bytes).sum()
     }
 
@@ -312,12 +313,12 @@ mod tests {
         let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
         for round in 0..40 {
             for group in &groups {
-                (0..EVENTS_MAX + 2).for_each(|_| histories.event(group, NOW, "x".repeat(200)));
+                (0..EVENTS_MAX + 2).for_each(|_| histories.record_event(group, NOW, "x".repeat(200)));
                 histories.finish_rebalance(group, NOW, round, 1);
                 assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
             }
         }
-        assert_eq!(histories.bytes, counted(&histories));
+        assert_eq!(histories.bytes, total_rebalance_bytes(&histories));
         let newest = histories.rebalances("group-199").last().expect("the newest rebalance should be retained");
         assert_eq!((newest.generation, newest.events.len(), newest.events_dropped), (39, EVENTS_MAX, 2));
         assert_eq!(histories.rebalances("group-0").count(), 0, "the oldest rebalance should be evicted first");
@@ -331,7 +332,7 @@ mod tests {
     fn long_event_text_is_truncated() {
         let mut histories = RebalanceHistories::default();
         let group = GroupId::from("g");
-        (0..EVENTS_MAX).for_each(|_| histories.event(&group, NOW, "\u{e9}".repeat(1 << 20)));
+        (0..EVENTS_MAX).for_each(|_| histories.record_event(&group, NOW, "\u{e9}".repeat(1 << 20)));
         assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
         let event = &histories.rebalances("g").last().expect("the rebalance should be retained").events[0];
         assert!(
@@ -346,15 +347,15 @@ mod tests {
         let mut histories = RebalanceHistories::default();
         let group = GroupId::from("g");
         for generation in 0..100 {
-            histories.event(&group, NOW, "joins".to_owned());
+            histories.record_event(&group, NOW, "joins".to_owned());
             let owners = (0..1000).map(|partition| (("t".into(), partition), format!("m{generation}").into()));
-            histories.assigned(&group, owners.collect());
+            histories.record_assignment(&group, owners.collect());
             histories.finish_rebalance(&group, NOW, generation, 1);
         }
         assert_eq!(histories.rebalances("g").count(), MAX_REBALANCES);
         assert_eq!(histories.rebalances("g").next().map(|oldest| oldest.generation), Some(68));
         let last = histories.rebalances("g").last().expect("kept");
         assert_eq!((last.moves.len(), last.moves_dropped), (MAX_MOVES, 1000 - MAX_MOVES));
-        assert_eq!(histories.bytes, counted(&histories));
+        assert_eq!(histories.bytes, total_rebalance_bytes(&histories));
     }
 }

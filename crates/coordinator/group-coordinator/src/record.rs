@@ -103,8 +103,8 @@ macro_rules! records {
             pub fn encoded_len(&self) -> usize {
                 match self {
                     $(Record::$name(key, value) => {
-                        let value = value.as_ref().map_or(0, |$v| 2 + len($v, $version));
-                        2 + len(key, 0) + value
+                        let value = value.as_ref().map_or(0, |$v| 2 + encoded_body_len($v, $version));
+                        2 + encoded_body_len(key, 0) + value
                     })*
                 }
             }
@@ -133,7 +133,7 @@ macro_rules! records {
     };
 }
 
-fn len(body: &impl Encode, version: i16) -> usize {
+fn encoded_body_len(body: &impl Encode, version: i16) -> usize {
     body.encoded_len(version).expect("a record should encode in its version")
 }
 

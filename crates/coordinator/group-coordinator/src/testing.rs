@@ -95,8 +95,8 @@ impl Harness {
         let settings = Arc::new(settings);
         let groups = Groups::new(Arc::clone(&settings), image.clone(), SeededRng::new(7));
         let mut shard = Shard::new(groups);
-        let now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
-        shard.open(now, Offset::ZERO, Offset::ZERO);
+        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
+        shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
         Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_request_id: 1, settings, image }
     }
 
@@ -107,7 +107,7 @@ impl Harness {
         self.image.set_provenance(metadata::MetadataProvenance { offset, ..self.image.provenance() });
         let (now, image) = (self.now, self.image.clone());
         self.shard.run_operation(|groups, effects| groups.on_metadata(now, image, topics, effects));
-        self.commit();
+        self.commit_staged_batches();
     }
 
     /// Sends a ConsumerGroupHeartbeat and returns the response.
@@ -165,11 +165,11 @@ impl Harness {
             client_host: "/127.0.0.1",
         };
         self.shard.run_operation(|groups, effects| decide(groups, cx, effects));
-        self.commit();
+        self.commit_staged_batches();
         ticket
     }
 
-    pub(crate) fn commit(&mut self) {
+    pub(crate) fn commit_staged_batches(&mut self) {
         while let Some(batch) = self.shard.take_batch() {
             self.log.extend(batch.records);
             let end = Offset(i64::try_from(self.log.len()).expect("few"));
@@ -184,15 +184,15 @@ impl Harness {
 
     /// Advances the clock, firing timers as they become due.
     pub(crate) fn advance_ms(&mut self, ms: i64) {
-        let end = self.now.mono.plus_millis(ms);
+        let end = self.now.monotonic.plus_millis(ms);
         let start = self.now;
         loop {
             let next = self.shard.next_deadline().filter(|at| *at <= end).unwrap_or(end);
-            let passed = next.since(start.mono).as_millis();
+            let passed = next.since(start.monotonic).as_millis();
             let wall = start.wall.plus_millis(i64::try_from(passed).expect("short"));
-            self.now = Now { mono: next.max(self.now.mono), wall };
+            self.now = Now { monotonic: next.max(self.now.monotonic), wall };
             self.shard.tick(self.now);
-            self.commit();
+            self.commit_staged_batches();
             if next >= end {
                 return;
             }
@@ -216,13 +216,13 @@ impl Harness {
             let (key, value) = record.encode();
             let record = Record::decode(&key, value.as_deref()).expect("the encoded record should decode");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.load(&record, RecordOrigin::Loaded { offset, transaction: None });
+            shard.replay_record(&record, RecordOrigin::Loaded { offset, transaction: None });
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
-        shard.open(self.now, end, end);
+        shard.finish_loading(self.now, end, end);
         self.shard = shard;
         self.replies.clear();
-        self.commit();
+        self.commit_staged_batches();
     }
 
     pub(crate) fn join(&mut self, joining: &TestJoin) -> u64 {
@@ -258,7 +258,7 @@ impl Harness {
     pub(crate) fn join_new(&mut self, joining: &TestJoin) -> (String, u64) {
         let first = self.join(joining);
         let first = self.join_response(first);
-        assert_eq!(code(first.error_code), ErrorCode::MemberIdRequired);
+        assert_eq!(to_error_code(first.error_code), ErrorCode::MemberIdRequired);
         let with_id = TestJoin { member: first.member_id.to_string(), ..joining.clone() };
         let ticket = self.join(&with_id);
         (with_id.member, ticket)
@@ -273,7 +273,7 @@ impl Harness {
         };
         let ticket = self.send_request(2, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Leave(response))) => code(response.error_code),
+            Some(Ok(Reply::Leave(response))) => to_error_code(response.error_code),
             other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
@@ -297,7 +297,7 @@ impl Harness {
     /// Takes a SyncGroup response as an error code and assignment. Panics if there is none.
     pub(crate) fn sync_response(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Sync(response))) => (code(response.error_code), response.assignment.to_vec()),
+            Some(Ok(Reply::Sync(response))) => (to_error_code(response.error_code), response.assignment.to_vec()),
             other => panic!("expected a SyncGroup response, got {other:?}"),
         }
     }
@@ -312,7 +312,7 @@ impl Harness {
         };
         let ticket = self.send_request(4, |groups, cx, effects| groups.heartbeat(cx, &request, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Heartbeat(response))) => code(response.error_code),
+            Some(Ok(Reply::Heartbeat(response))) => to_error_code(response.error_code),
             other => panic!("expected a heartbeat response, got {other:?}"),
         }
     }
@@ -331,7 +331,9 @@ impl Harness {
         };
         let ticket = self.send_request(5, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Leave(response))) => response.members.iter().map(|member| code(member.error_code)).collect(),
+            Some(Ok(Reply::Leave(response))) => {
+                response.members.iter().map(|member| to_error_code(member.error_code)).collect()
+            }
             other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
@@ -384,7 +386,7 @@ impl Harness {
         };
         let ticket = self.send_request(version, |groups, cx, effects| groups.commit_offsets(cx, &request, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::OffsetCommit(response))) => code(response.topics[0].partitions[0].error_code),
+            Some(Ok(Reply::OffsetCommit(response))) => to_error_code(response.topics[0].partitions[0].error_code),
             Some(Err(error)) => error.code,
             other => panic!("expected an OffsetCommit response, got {other:?}"),
         }
@@ -401,7 +403,7 @@ impl Harness {
         };
         let ticket = self.send_request(9, |groups, cx, effects| groups.fetch_offsets(cx, &request, true, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::OffsetFetch(response))) => code(response.error_code),
+            Some(Ok(Reply::OffsetFetch(response))) => to_error_code(response.error_code),
             Some(Err(error)) => error.code,
             other => panic!("expected an OffsetFetch response, got {other:?}"),
         }
@@ -411,7 +413,7 @@ impl Harness {
     pub(crate) fn delete(&mut self, group: &str) -> ErrorCode {
         let ticket = self.send_request(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Delete(results))) => code(results[0].error_code),
+            Some(Ok(Reply::Delete(results))) => to_error_code(results[0].error_code),
             other => panic!("expected a DeleteGroups response, got {other:?}"),
         }
     }
@@ -442,6 +444,6 @@ impl Harness {
     }
 }
 
-pub(crate) fn code(code: i16) -> ErrorCode {
+pub(crate) fn to_error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).expect("the error code should be known")
 }

@@ -10,7 +10,7 @@ mod record;
 
 pub use record::Record;
 
-use crate::{Key, StateBatch};
+use crate::{SharePartitionKey, StateBatch};
 use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
@@ -112,13 +112,13 @@ struct State {
 pub struct ShareStates {
     settings: Settings,
     image: MetadataImage,
-    states: BTreeMap<Key, State>,
+    states: BTreeMap<SharePartitionKey, State>,
     /// Number of records appended to the log since the last time a snapshot was written for every share-partition.
     records: u64,
 }
 
 /// The summary of a share-partition that has no state.
-const UNKNOWN: Summary = Summary {
+const UNINITIALIZED_SUMMARY: Summary = Summary {
     state_epoch: 0,
     leader_epoch: 0,
     start: UNINITIALIZED_START_OFFSET,
@@ -162,7 +162,7 @@ impl ShareStates {
         }
     }
 
-    fn check_exists(&self, key: &Key) -> Result<(), ApiError> {
+    fn check_exists(&self, key: &SharePartitionKey) -> Result<(), ApiError> {
         let topic = self.image.topics().by_id(key.topic);
         if topic.is_some_and(|topic| topic.partition(key.partition).is_some()) {
             return Ok(());
@@ -171,7 +171,12 @@ impl ShareStates {
     }
 
     /// Returns a share-partition's state, checking that it exists and that the leader epoch is not fenced.
-    fn state_for_leader(&self, key: &Key, leader_epoch: i32, unknown: &'static str) -> Result<&State, ApiError> {
+    fn state_for_leader(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+        unknown: &'static str,
+    ) -> Result<&State, ApiError> {
         let state = self.states.get(key).ok_or_else(|| invalid(unknown))?;
         if leader_epoch < state.highest_leader_epoch {
             let reason = "The leader epoch in the request is older than the epoch on the broker.";
@@ -189,11 +194,11 @@ impl ShareStates {
         &mut self,
         now: Now,
         ticket: PendingRequestId,
-        key: &Key,
+        key: &SharePartitionKey,
         initial: InitialState,
         effects: &mut Effects<Self>,
     ) {
-        let checked = check(key, None, Some(initial.state_epoch)).and_then(|()| {
+        let checked = validate_request_fields(key, None, Some(initial.state_epoch)).and_then(|()| {
             check_offsets([initial.start])?;
             let known = self.states.get(key);
             check_state_epoch(known, initial.state_epoch)?;
@@ -205,7 +210,7 @@ impl ShareStates {
                 if initial.start == UNINITIALIZED_START_OFFSET { UNINITIALIZED_COMPLETE_COUNT } else { 0 };
             let summary =
                 Summary { state_epoch: initial.state_epoch, leader_epoch: 0, start: initial.start, complete_count };
-            effects.append(snapshot(now, key, snapshot_epoch, summary, &[]));
+            effects.append(snapshot_record(now, key, snapshot_epoch, summary, &[]));
             Reply::Done
         });
         effects.reply(ticket, reply);
@@ -222,17 +227,17 @@ impl ShareStates {
         &mut self,
         now: Now,
         ticket: PendingRequestId,
-        key: &Key,
+        key: &SharePartitionKey,
         leader_epoch: i32,
         effects: &mut Effects<Self>,
     ) {
         let unknown = "Read operation on uninitialized share partition not allowed.";
-        let known =
-            check(key, Some(leader_epoch), None).and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
+        let known = validate_request_fields(key, Some(leader_epoch), None)
+            .and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
         let read = known.and_then(|state| self.check_exists(key).map(|()| state)).map(|state| {
             if state.highest_leader_epoch != leader_epoch {
                 let summary = Summary { leader_epoch, ..state.summary };
-                effects.append(self.next(now, key, state, summary, &[]));
+                effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
             }
             let Summary { state_epoch, start, .. } = state.summary;
             Reply::Read { state_epoch, start, batches: state.batches.clone() }
@@ -249,19 +254,24 @@ impl ShareStates {
         &mut self,
         now: Now,
         ticket: PendingRequestId,
-        key: &Key,
+        key: &SharePartitionKey,
         written: &StateUpdate,
         effects: &mut Effects<Self>,
     ) {
-        let checked = check(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
-            check_offsets(
-                written.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]).chain([written.start]),
-            )?;
-            let unknown = "Write operation on uninitialized share partition not allowed.";
-            let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
-            check_state_epoch(Some(state), written.state_epoch)?;
-            self.check_exists(key).map(|()| state)
-        });
+        let checked =
+            validate_request_fields(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
+                check_offsets(
+                    written
+                        .batches
+                        .iter()
+                        .flat_map(|batch| [batch.first_offset, batch.last_offset])
+                        .chain([written.start]),
+                )?;
+                let unknown = "Write operation on uninitialized share partition not allowed.";
+                let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
+                check_state_epoch(Some(state), written.state_epoch)?;
+                self.check_exists(key).map(|()| state)
+            });
         let reply = checked.map(|state| {
             let known = state.summary;
             let summary = Summary {
@@ -273,7 +283,7 @@ impl ShareStates {
                 },
                 ..known
             };
-            effects.append(self.next(now, key, state, summary, &written.batches));
+            effects.append(self.update_or_snapshot_record(now, key, state, summary, &written.batches));
             Reply::Done
         });
         effects.reply(ticket, reply);
@@ -284,9 +294,9 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn summary(&mut self, ticket: PendingRequestId, key: &Key, effects: &mut Effects<Self>) {
-        let checked = check(key, None, None).and_then(|()| self.check_exists(key));
-        let summary = self.states.get(key).map_or(UNKNOWN, |state| state.summary);
+    pub fn summary(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
+        let checked = validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
+        let summary = self.states.get(key).map_or(UNINITIALIZED_SUMMARY, |state| state.summary);
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
     }
 
@@ -295,8 +305,8 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn delete(&mut self, ticket: PendingRequestId, key: &Key, effects: &mut Effects<Self>) {
-        let checked = check(key, None, None).and_then(|()| self.check_exists(key));
+    pub fn delete(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
+        let checked = validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
         if checked.is_ok() && self.states.contains_key(key) {
             effects.append(Record::Snapshot(key.clone(), None));
         }
@@ -313,7 +323,7 @@ impl ShareStates {
         }
         self.records = 0;
         for (key, state) in &self.states {
-            effects.append(snapshot(now, key, state.snapshot_epoch + 1, state.summary, &state.batches));
+            effects.append(snapshot_record(now, key, state.snapshot_epoch + 1, state.summary, &state.batches));
             effects.end_atomic_part();
         }
         true
@@ -321,10 +331,17 @@ impl ShareStates {
 
     /// Returns the record that persists a state change. This is usually an incremental update, but it is a full
     /// snapshot once `updates_per_snapshot` updates have been written.
-    fn next(&self, now: Now, key: &Key, state: &State, summary: Summary, changed: &[StateBatch]) -> Record {
+    fn update_or_snapshot_record(
+        &self,
+        now: Now,
+        key: &SharePartitionKey,
+        state: &State,
+        summary: Summary,
+        changed: &[StateBatch],
+    ) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
             let batches = merge::merge_batches(&state.batches, changed, summary.start);
-            return snapshot(now, key, state.snapshot_epoch + 1, summary, &batches);
+            return snapshot_record(now, key, state.snapshot_epoch + 1, summary, &batches);
         }
         let value = ShareUpdateValue {
             snapshot_epoch: state.snapshot_epoch,
@@ -355,7 +372,11 @@ pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), ApiEr
 }
 
 /// Validates the request fields, independent of the stored state.
-fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Result<(), ApiError> {
+fn validate_request_fields(
+    key: &SharePartitionKey,
+    leader_epoch: Option<i32>,
+    state_epoch: Option<i32>,
+) -> Result<(), ApiError> {
     let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
         return Err(invalid("The partition id cannot be a negative number."));
@@ -377,7 +398,13 @@ fn check_state_epoch(known: Option<&State>, epoch: i32) -> Result<(), ApiError> 
     Err(ApiError::new(ErrorCode::FencedStateEpoch, reason))
 }
 
-fn snapshot(now: Now, key: &Key, snapshot_epoch: i32, summary: Summary, batches: &[StateBatch]) -> Record {
+fn snapshot_record(
+    now: Now,
+    key: &SharePartitionKey,
+    snapshot_epoch: i32,
+    summary: Summary,
+    batches: &[StateBatch],
+) -> Record {
     let value = ShareSnapshotValue {
         snapshot_epoch,
         state_epoch: summary.state_epoch,
@@ -422,7 +449,7 @@ impl StateMachine for ShareStates {
             Record::Update(key, value) => {
                 let state = self.states.entry(key.clone()).or_insert_with(|| State {
                     snapshot_epoch: value.snapshot_epoch,
-                    summary: UNKNOWN,
+                    summary: UNINITIALIZED_SUMMARY,
                     highest_leader_epoch: 0,
                     batches: Vec::new(),
                     updates: 0,

@@ -22,7 +22,8 @@ pub mod sessions;
 
 pub use coordinator::{InitialState, Record, ShareStates, StateUpdate, Summary, check_offsets};
 pub use partition::{
-    Acknowledgement, AcquireMode, AcquireRequest, Acquired, DeadLetterRange, Limits, LogBatch, SharePartition, Write,
+    Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, Limits, LogBatch, SharePartition,
+    StateWrite,
 };
 pub use sessions::{Session, Sessions};
 
@@ -32,7 +33,7 @@ use types::Uuid;
 
 /// Identifies a share-partition: a topic-partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
+pub struct SharePartitionKey {
     /// The group.
     pub group: Arc<str>,
     /// The topic's id.
@@ -41,19 +42,19 @@ pub struct Key {
     pub partition: i32,
 }
 
-impl Key {
-    /// Parses the display form of a [`Key`]. The group ID may itself contain colons.
+impl SharePartitionKey {
+    /// Parses the display form of a [`SharePartitionKey`]. The group ID may itself contain colons.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Key> {
+    pub fn parse(text: &str) -> Option<SharePartitionKey> {
         let mut parts = text.rsplitn(3, ':');
         let partition = parts.next()?.parse().ok()?;
         let topic = parts.next()?.parse().ok()?;
         let group = parts.next().filter(|group| !group.trim().is_empty())?;
-        Some(Key { group: group.into(), topic, partition })
+        Some(SharePartitionKey { group: group.into(), topic, partition })
     }
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for SharePartitionKey {
     /// Formats the key as FindCoordinator expects it. The hash of the resulting string selects the partition of
     /// `__share_group_state` that holds the state.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,14 +89,14 @@ pub struct StateBatch {
 
 #[cfg(test)]
 mod tests {
-    use super::Key;
+    use super::SharePartitionKey;
 
     #[test]
     fn key_round_trips_through_text() {
-        let key = Key { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
-        assert_eq!(Key::parse(&key.to_string()), Some(key));
+        let key = SharePartitionKey { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
+        assert_eq!(SharePartitionKey::parse(&key.to_string()), Some(key));
         for invalid in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {
-            assert_eq!(Key::parse(invalid), None, "{invalid}");
+            assert_eq!(SharePartitionKey::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -24,7 +24,7 @@
 //! - At most one member holds the acquisition lock of a record.
 //! - Acknowledged and archived are final states.
 //! - An acknowledgement takes effect when it is persisted ([`SharePartition::complete_write`]). Until then, the record
-//!   is in `State::PendingWrite` and cannot be acquired.
+//!   is in `RangeState::PendingWrite` and cannot be acquired.
 //! - Lock expiry and a member leaving take effect immediately. If that write is lost, a record is delivered one extra
 //!   time.
 
@@ -33,7 +33,7 @@ mod acquire;
 mod key_order;
 
 pub use acknowledge::Acknowledgement;
-pub use acquire::{AcquireMode, AcquireRequest, Acquired, LogBatch};
+pub use acquire::{AcquireMode, AcquireRequest, AcquiredRange, LogBatch};
 pub use key_order::KeyedRecord;
 
 use crate::{StateBatch, delivery_state};
@@ -95,7 +95,7 @@ impl DeliveryState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
+enum RangeState {
     Is(DeliveryState),
     Acquired(AcquisitionLock),
     /// The member that holds the records has acknowledged them, but the write that persists the acknowledgement has not
@@ -106,23 +106,23 @@ enum State {
 /// A range of consecutive records with the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct InFlightRange {
-    last: i64,
+    last_offset: i64,
     /// The delivery count.
     count: i16,
-    state: State,
+    state: RangeState,
     /// The first and last offsets of the larger range that these records were part of when they were first acquired.
     original_range: (i64, i64),
 }
 
 impl InFlightRange {
     fn is_available(&self) -> bool {
-        self.state == State::Is(DeliveryState::Available)
+        self.state == RangeState::Is(DeliveryState::Available)
     }
 
     /// Returns whether the records are complete (acknowledged or archived), assuming that any pending write of their
     /// state succeeds.
     fn is_complete(&self) -> bool {
-        matches!(self.state, State::Is(outcome) | State::PendingWrite(outcome, ..) if outcome.is_final())
+        matches!(self.state, RangeState::Is(outcome) | RangeState::PendingWrite(outcome, ..) if outcome.is_final())
     }
 }
 
@@ -141,7 +141,7 @@ pub struct DeadLetterRange {
 
 /// A state change that the share coordinator must persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
+pub struct StateWrite {
     write_id: u64,
     /// The first offset that is not complete.
     pub start: i64,
@@ -184,9 +184,9 @@ impl SharePartition {
             partition.ranges.insert(
                 first_offset,
                 InFlightRange {
-                    last: last_offset,
+                    last_offset,
                     count,
-                    state: State::Is(outcome),
+                    state: RangeState::Is(outcome),
                     original_range: (first_offset, last_offset),
                 },
             );
@@ -198,17 +198,17 @@ impl SharePartition {
 
     /// Returns the start offset: the first offset that is not complete.
     #[must_use]
-    pub fn start(&self) -> i64 {
+    pub fn start_offset(&self) -> i64 {
         self.start
     }
 
     /// Returns the records that are not yet known to have reached the dead-letter topic.
     #[must_use]
     pub fn pending_dead_letters(&self, limits: &Limits) -> Vec<DeadLetterRange> {
-        let dying = self.ranges.iter().filter(|(_, run)| run.state == State::Is(DeliveryState::Archiving));
+        let dying = self.ranges.iter().filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
         let dead_letters = dying.map(|(first, run)| DeadLetterRange {
             first: *first,
-            last: run.last,
+            last: run.last_offset,
             count: run.count,
             is_rejected: run.count < limits.max_deliveries,
         });
@@ -243,9 +243,9 @@ impl SharePartition {
     /// Splits the in-flight range that contains offset `at`, if there is one, so that a new range starts at `at`.
     fn split_range_at(&mut self, at: i64) {
         let Some((_, run)) = self.ranges.range_mut(..at).next_back() else { return };
-        if run.last >= at {
+        if run.last_offset >= at {
             let tail = run.clone();
-            run.last = at - 1;
+            run.last_offset = at - 1;
             self.ranges.insert(at, tail);
         }
     }
@@ -261,23 +261,24 @@ impl SharePartition {
     /// Advances the start offset past complete records.
     fn advance_start_offset(&mut self) {
         while let Some(entry) = self.ranges.first_entry() {
-            let is_final = matches!(entry.get().state, State::Is(outcome) if outcome.is_final());
+            let is_final = matches!(entry.get().state, RangeState::Is(outcome) if outcome.is_final());
             if *entry.key() != self.start || !is_final {
                 return;
             }
-            self.start = entry.remove().last + 1;
+            self.start = entry.remove().last_offset + 1;
         }
     }
 
     /// Returns the number of complete records at or after the start offset.
     fn complete_count(&self) -> i32 {
-        let done = self.ranges.iter().filter(|(_, run)| run.is_complete()).map(|(first, run)| run.last - first + 1);
+        let done =
+            self.ranges.iter().filter(|(_, run)| run.is_complete()).map(|(first, run)| run.last_offset - first + 1);
         i32::try_from(done.sum::<i64>()).unwrap_or(i32::MAX)
     }
 
-    fn write(&mut self, batches: Vec<StateBatch>, dead_letters: Vec<DeadLetterRange>) -> Write {
+    fn next_state_write(&mut self, batches: Vec<StateBatch>, dead_letters: Vec<DeadLetterRange>) -> StateWrite {
         self.write_count += 1;
-        Write {
+        StateWrite {
             write_id: self.write_count,
             start: self.start,
             complete_count: self.complete_count(),

@@ -91,7 +91,7 @@ impl Sessions {
             return Err(ApiError::new(ErrorCode::ShareSessionLimitReached, reason));
         }
         let mut session = Session { epoch: next_epoch(INITIAL_EPOCH), partitions: Vec::new(), connection };
-        session.add(&partitions);
+        session.add_partitions(&partitions);
         self.partitions += session.partitions.len();
         self.groups.entry(Arc::clone(group)).or_default().insert(Arc::clone(member), session);
         Ok(())
@@ -103,7 +103,7 @@ impl Sessions {
     /// # Errors
     ///
     /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
-    pub fn count(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, ApiError> {
+    pub fn advance_epoch(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, ApiError> {
         if epoch == INITIAL_EPOCH {
             return Err(invalid_epoch());
         }
@@ -119,12 +119,12 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Like [`Sessions::count`], for a fetch that may add and remove partitions. Returns the session's partitions.
+    /// Like [`Sessions::advance_epoch`], for a fetch that may add and remove partitions. Returns the session's partitions.
     ///
     /// # Errors
     ///
     /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
-    pub fn update(
+    pub fn update_partitions(
         &mut self,
         group: &str,
         member: &str,
@@ -133,13 +133,13 @@ impl Sessions {
         forgotten: &[TopicIdPartition],
     ) -> Result<Vec<TopicIdPartition>, ApiError> {
         let capacity = PARTITIONS_MAX.saturating_sub(self.partitions);
-        let session = self.count(group, member, epoch)?;
+        let session = self.advance_epoch(group, member, epoch)?;
         let before = session.partitions.len();
         if !forgotten.is_empty() {
             let forgotten: std::collections::BTreeSet<&TopicIdPartition> = forgotten.iter().collect();
             session.partitions.retain(|partition| !forgotten.contains(partition));
         }
-        session.add(&added[..added.len().min(capacity)]);
+        session.add_partitions(&added[..added.len().min(capacity)]);
         let partitions = session.partitions.clone();
         self.partitions = self.partitions + partitions.len() - before;
         Ok(partitions)
@@ -164,7 +164,7 @@ impl Sessions {
 }
 
 impl Session {
-    fn add(&mut self, partitions: &[TopicIdPartition]) {
+    fn add_partitions(&mut self, partitions: &[TopicIdPartition]) {
         if partitions.is_empty() {
             return;
         }
@@ -183,7 +183,7 @@ mod tests {
         (Uuid(1), index)
     }
 
-    fn code<T>(result: Result<T, ApiError>) -> ErrorCode {
+    fn error_code_of<T>(result: Result<T, ApiError>) -> ErrorCode {
         result.map_or_else(|error| error.code, |_| ErrorCode::None)
     }
 
@@ -191,18 +191,18 @@ mod tests {
     fn fetch_and_acknowledge_share_one_epoch_sequence() {
         let mut sessions = Sessions::new(2);
         let (group, a): (Arc<str>, Arc<str>) = ("g".into(), "a".into());
-        assert_eq!(code(sessions.count("g", "a", 1)), ErrorCode::ShareSessionNotFound);
+        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 1)), ErrorCode::ShareSessionNotFound);
         assert_eq!(
             sessions.open(&group, &a, vec![topic_partition(0), topic_partition(1), topic_partition(0)], 7),
             Ok(())
         );
-        assert_eq!(code(sessions.count("g", "a", 2)), ErrorCode::InvalidShareSessionEpoch);
-        assert_eq!(code(sessions.count("g", "a", 1)), ErrorCode::None);
+        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 2)), ErrorCode::InvalidShareSessionEpoch);
+        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 1)), ErrorCode::None);
         assert_eq!(
-            sessions.update("g", "a", 2, &[topic_partition(2)], &[topic_partition(0)]),
+            sessions.update_partitions("g", "a", 2, &[topic_partition(2)], &[topic_partition(0)]),
             Ok(vec![topic_partition(1), topic_partition(2)])
         );
-        assert_eq!(code(sessions.count("g", "a", FINAL_EPOCH)), ErrorCode::None);
+        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", FINAL_EPOCH)), ErrorCode::None);
         assert_eq!(sessions.close_on_connection("g", "a", 8), None, "another connection should not close the session");
         assert!(sessions.close_on_connection("g", "a", 7).is_some());
         assert!(!sessions.has_group("g"));
@@ -213,7 +213,7 @@ mod tests {
     fn session_limit_rejects_new_members_but_lets_members_replace_their_session() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
-        let mut open = |member: &str| code(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));
+        let mut open = |member: &str| error_code_of(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));
         assert_eq!([open("a"), open("b"), open("a")], [ErrorCode::None; 3]);
         assert_eq!(open("c"), ErrorCode::ShareSessionLimitReached);
     }

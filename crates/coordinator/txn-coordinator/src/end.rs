@@ -4,9 +4,9 @@
 //! mistaken for one from the next. Older clients keep their epoch unless the coordinator ends the transaction itself.
 
 use crate::entry::{Entry, Partitions, State};
-use crate::waiting_requests::{End, Request};
+use crate::waiting_requests::{EndTxnParams, Request};
 use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
 use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// Backoff in ms before a failed marker write is retried.
@@ -27,16 +27,22 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or INVALID_TXN_STATE.
-    pub fn end(&mut self, now: Now, ticket: PendingRequestId, end: &End, effects: &mut Effects<Transactions>) {
+    pub fn end_txn(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        end: &EndTxnParams,
+        effects: &mut Effects<Transactions>,
+    ) {
         // The producer is ending its next transaction, which is still empty, while the markers of the previous
         // transaction are being written. Make the request wait until the previous transaction completes.
         if end.client_version >= 2
             && self.entries.get(&end.id).is_some_and(|entry| entry.is_starting_before_markers(end.producer))
         {
-            return self.wait(now, ticket, &end.id, Request::End(end.clone()), effects);
+            return self.park_request(now, ticket, &end.id, Request::End(end.clone()), effects);
         }
         let checked = match self.entries.get(&end.id) {
-            Some(entry) if end.client_version >= 2 => check(entry, end.producer, end.outcome),
+            Some(entry) if end.client_version >= 2 => check_end_with_epoch_bump(entry, end.producer, end.outcome),
             Some(entry) => check_end_without_epoch_bump(entry, end.producer, end.outcome),
             None => Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, "unknown transactional ID")),
         };
@@ -47,7 +53,7 @@ impl Transactions {
         effects.reply(ticket, reply);
     }
 
-    fn prepare_end(&mut self, now: Now, end: &End, effects: &mut Effects<Transactions>) -> TxnReply {
+    fn prepare_end(&mut self, now: Now, end: &EndTxnParams, effects: &mut Effects<Transactions>) -> TxnReply {
         let mut entry = self.entries[&end.id].clone();
         entry.client_version = end.client_version;
         if entry.bumps_epoch_on_end() {
@@ -64,7 +70,7 @@ impl Transactions {
 
     /// Returns the response to a retried EndTxn. If the producer was fenced when its epoch was already exhausted, it is
     /// given a new producer ID so that it can continue.
-    fn respond_to_retry(&mut self, end: &End, effects: &mut Effects<Transactions>) -> TxnReply {
+    fn respond_to_retry(&mut self, end: &EndTxnParams, effects: &mut Effects<Transactions>) -> TxnReply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
             return TxnReply::Producer(entry.next_producer());
@@ -82,7 +88,7 @@ impl Transactions {
     }
 
     /// Bumps the epoch to fence the producer, and aborts its open transaction.
-    pub(crate) fn fence(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn fence_producer(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let mut entry = self.entries[id].clone();
         bump_epoch(&mut entry);
         // Before `transaction.version` 2, a fenced producer cannot resume with its previous epoch.
@@ -112,12 +118,12 @@ impl Transactions {
         };
         entry.pending_markers = entry.partitions.clone();
         entry.retry_markers_at = None;
-        let markers = entry.markers(id).filter(|markers| !markers.partitions.is_empty());
+        let markers = entry.pending_markers(id).filter(|markers| !markers.partitions.is_empty());
         self.store_entry(id, entry, effects);
         self.counters.count(outcome);
         match markers {
             Some(markers) => effects.after_commit(markers),
-            None => self.complete(now, id, effects),
+            None => self.complete_transaction(now, id, effects),
         }
     }
 
@@ -127,7 +133,7 @@ impl Transactions {
         &mut self,
         now: Now,
         id: &TransactionalId,
-        transaction: Transaction,
+        transaction: ProducerIdAndEpoch,
         written: &Partitions,
         failed: &Partitions,
         effects: &mut Effects<Transactions>,
@@ -141,16 +147,16 @@ impl Transactions {
         }
         entry.pending_markers.retain(|_, partitions| !partitions.is_empty());
         if entry.pending_markers.is_empty() {
-            self.complete(now, id, effects);
+            self.complete_transaction(now, id, effects);
         } else if !failed.is_empty() {
-            let at = now.mono.plus_millis(MARKER_RETRY_BACKOFF_MS);
+            let at = now.monotonic.plus_millis(MARKER_RETRY_BACKOFF_MS);
             entry.retry_markers_at = Some(at);
             effects.schedule_timer(crate::Timer::Id(TransactionalId::clone(id)), at);
         }
     }
 
     /// Completes a transaction after all its markers have been written.
-    pub(crate) fn complete(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    pub(crate) fn complete_transaction(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let mut entry = self.entries[id].clone();
         entry.state = match entry.state {
             State::PrepareCommit => State::CompleteCommit,
@@ -180,7 +186,7 @@ fn invalid_state(entry: &Entry, outcome: TransactionOutcome) -> ApiError {
     )
 }
 
-fn fenced(entry: &Entry, (id, epoch): Transaction) -> ApiError {
+fn producer_fenced_error(entry: &Entry, (id, epoch): ProducerIdAndEpoch) -> ApiError {
     let (current, newest) = entry.producer;
     let reason = format!(
         "producer {id} with epoch {epoch} is fenced and can no longer write: the current producer is {current} with epoch {newest}"
@@ -189,7 +195,11 @@ fn fenced(entry: &Entry, (id, epoch): Transaction) -> ApiError {
 }
 
 /// Validates an EndTxn from a client whose epoch is bumped with each transaction.
-fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> Result<EndTxnValidation, ApiError> {
+fn check_end_with_epoch_bump(
+    entry: &Entry,
+    producer: ProducerIdAndEpoch,
+    outcome: TransactionOutcome,
+) -> Result<EndTxnValidation, ApiError> {
     let ((id, epoch), (known_id, known_epoch)) = (producer, entry.producer);
     let got_another = known_id != id && entry.previous_id == id && known_epoch == ProducerEpoch(0);
     if known_id != id && !got_another {
@@ -206,12 +216,12 @@ fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> R
             TransactionOutcome::Abort => Ok(EndTxnValidation::EndsTransaction),
             TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
         },
-        _ if !is_repeated => Err(fenced(entry, producer)),
+        _ if !is_repeated => Err(producer_fenced_error(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
             // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED, because
             // applications can recover from that error but not from the alternatives.
-            Some(TransactionOutcome::Abort) | None => Err(fenced(entry, producer)),
+            Some(TransactionOutcome::Abort) | None => Err(producer_fenced_error(entry, producer)),
             Some(TransactionOutcome::Commit) => Err(invalid_state(entry, outcome)),
         },
     }
@@ -220,7 +230,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> R
 /// Validates an EndTxn from a client that keeps its epoch across transactions.
 fn check_end_without_epoch_bump(
     entry: &Entry,
-    producer: Transaction,
+    producer: ProducerIdAndEpoch,
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {
     if entry.producer.0 != producer.0 {
@@ -228,7 +238,7 @@ fn check_end_without_epoch_bump(
         return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
     }
     if entry.producer.1 != producer.1 {
-        return Err(fenced(entry, producer));
+        return Err(producer_fenced_error(entry, producer));
     }
     match entry.state {
         State::Ongoing => Ok(EndTxnValidation::EndsTransaction),

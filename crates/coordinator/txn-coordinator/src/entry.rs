@@ -2,7 +2,7 @@
 
 use crate::waiting_requests::WaitingTxnRequest;
 use crate::{Markers, TransactionalId};
-use coordinator_core::{Transaction, TransactionOutcome};
+use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +85,7 @@ pub type Partitions = BTreeMap<Box<str>, BTreeSet<i32>>;
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The current producer ID and epoch. While markers are being written, these are the values that the markers carry.
-    pub producer: Transaction,
+    pub producer: ProducerIdAndEpoch,
     /// The producer ID of the last transaction.
     pub previous_id: ProducerId,
     /// The producer ID to switch to once the transaction that is now ending has completed. Set only if the epochs of
@@ -214,23 +214,23 @@ impl Entry {
 
     /// Returns the producer ID and epoch for the client's next request. If a transaction is ending, these are the
     /// values that apply after it completes.
-    pub(crate) fn next_producer(&self) -> Transaction {
+    pub(crate) fn next_producer(&self) -> ProducerIdAndEpoch {
         if self.next_id == ProducerId::NONE { self.producer } else { (self.next_id, ProducerEpoch(0)) }
     }
 
     /// Returns whether `producer` is starting its next transaction while the previous one's markers are still being
     /// written.
-    pub(crate) fn is_starting_before_markers(&self, producer: Transaction) -> bool {
+    pub(crate) fn is_starting_before_markers(&self, producer: ProducerIdAndEpoch) -> bool {
         self.state.is_prepared() && producer == self.next_producer()
     }
 
     /// Returns whether a partition is part of the transaction.
-    pub(crate) fn has(&self, topic: &str, partition: i32) -> bool {
+    pub(crate) fn contains_partition(&self, topic: &str, partition: i32) -> bool {
         self.partitions.get(topic).is_some_and(|partitions| partitions.contains(&partition))
     }
 
     /// Returns the markers that remain to be written.
-    pub(crate) fn markers(&self, id: &TransactionalId) -> Option<Markers> {
+    pub(crate) fn pending_markers(&self, id: &TransactionalId) -> Option<Markers> {
         let outcome = self.state.outcome().filter(|_| self.state.is_prepared())?;
         Some(Markers {
             id: TransactionalId::clone(id),

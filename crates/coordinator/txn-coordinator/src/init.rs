@@ -1,9 +1,9 @@
 //! Handles InitProducerId, which determines the producer that may use a transactional ID (KIP-98, KIP-360).
 
 use crate::entry::{Entry, State, is_epoch_exhausted};
-use crate::waiting_requests::{Init, Request};
+use crate::waiting_requests::{InitProducerIdParams, Request};
 use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode, ProducerEpoch, Timestamp};
 
 /// The producer ID and epoch that InitProducerId returns.
@@ -23,7 +23,13 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_TRANSACTION_TIMEOUT, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
-    pub fn init(&mut self, now: Now, ticket: PendingRequestId, init: Init, effects: &mut Effects<Transactions>) {
+    pub fn init_producer_id(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        init: InitProducerIdParams,
+        effects: &mut Effects<Transactions>,
+    ) {
         if init.timeout_ms <= 0 || init.timeout_ms > self.settings.timeout_ms_max {
             let reason = format!(
                 "transaction.timeout.ms is {}, but this broker allows 1 to {} (transaction.max.timeout.ms)",
@@ -45,33 +51,33 @@ impl Transactions {
         };
         if init.current_producer.is_some_and(|known| entry.is_starting_before_markers(known)) {
             let id = TransactionalId::clone(&init.id);
-            return self.wait(now, ticket, &id, Request::Init(init), effects);
+            return self.park_request(now, ticket, &id, Request::Init(init), effects);
         }
-        let next = match next(entry, init.current_producer) {
+        let next = match choose_producer_id_action(entry, init.current_producer) {
             Ok(next) => next,
             Err(error) => return effects.reply(ticket, Err(error)),
         };
         match entry.state {
             State::Ongoing => {
                 let id = TransactionalId::clone(&init.id);
-                self.wait(now, ticket, &id, Request::Init(init), effects);
-                self.fence(now, &id, effects);
+                self.park_request(now, ticket, &id, Request::Init(init), effects);
+                self.fence_producer(now, &id, effects);
             }
             State::PrepareCommit | State::PrepareAbort => {
                 let id = TransactionalId::clone(&init.id);
-                self.wait(now, ticket, &id, Request::Init(init), effects);
+                self.park_request(now, ticket, &id, Request::Init(init), effects);
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort => {
-                let reply = self.renew(now, &init, &next, effects);
+                let reply = self.renew_producer(now, &init, &next, effects);
                 effects.reply(ticket, Ok(reply));
             }
         }
     }
 
-    fn renew(
+    fn renew_producer(
         &mut self,
         now: Now,
-        init: &Init,
+        init: &InitProducerIdParams,
         next: &ProducerIdAction,
         effects: &mut Effects<Transactions>,
     ) -> TxnReply {
@@ -103,7 +109,7 @@ impl Transactions {
 /// # Errors
 ///
 /// Returns PRODUCER_FENCED if another producer has replaced that client.
-fn next(entry: &Entry, known: Option<Transaction>) -> Result<ProducerIdAction, ApiError> {
+fn choose_producer_id_action(entry: &Entry, known: Option<ProducerIdAndEpoch>) -> Result<ProducerIdAction, ApiError> {
     let (id, epoch) = entry.producer;
     let action = if entry.is_epoch_exhausted() { ProducerIdAction::Id } else { ProducerIdAction::Epoch };
     let Some((known_id, known_epoch)) = known else { return Ok(action) };

@@ -33,11 +33,11 @@ mod waiting_requests;
 pub use entry::{Entry, Partitions, State};
 pub use list::Filter;
 pub use record::Record;
-pub use waiting_requests::Add;
-pub use waiting_requests::End;
-pub use waiting_requests::Init;
+pub use waiting_requests::AddPartitionsParams;
+pub use waiting_requests::EndTxnParams;
+pub use waiting_requests::InitProducerIdParams;
 
-use coordinator_core::{Effects, Now, RecordOrigin, StateMachine, Transaction, TransactionOutcome};
+use coordinator_core::{Effects, Now, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
@@ -67,7 +67,7 @@ impl Default for Settings {
 #[derive(Clone, Debug)]
 pub enum TxnReply {
     /// The InitProducerId or EndTxn response: the producer ID and epoch to use next.
-    Producer(Transaction),
+    Producer(ProducerIdAndEpoch),
     /// The caller must retry the InitProducerId or EndTxn with an unused producer ID.
     NeedsProducerId,
     /// The AddPartitionsToTxn response: an error code per partition, in request order.
@@ -95,7 +95,7 @@ pub struct Markers {
     /// The transactional id.
     pub id: TransactionalId,
     /// Producer id and epoch that the markers carry.
-    pub transaction: Transaction,
+    pub transaction: ProducerIdAndEpoch,
     /// Whether the transaction commits or aborts.
     pub outcome: TransactionOutcome,
     /// The transaction.version of the transaction.
@@ -157,7 +157,12 @@ impl Transactions {
     }
 
     /// Updates a transactional ID's entry and appends its record. Returns the entry's producer ID and epoch.
-    fn store_entry(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
+    fn store_entry(
+        &mut self,
+        id: &TransactionalId,
+        entry: Entry,
+        effects: &mut Effects<Transactions>,
+    ) -> ProducerIdAndEpoch {
         let producer = entry.producer;
         // Keep writing record version 1 for a transaction that uses the KIP-890 protocol, even after
         // `transaction.version` is downgraded. Record version 0 can store neither the next producer ID nor the fact
@@ -176,7 +181,7 @@ impl Transactions {
         entry.started_at = entry.started_at.min(now.wall);
         if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
-            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), now.mono.plus_millis(left));
+            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), now.monotonic.plus_millis(left));
         }
     }
 
@@ -185,12 +190,12 @@ impl Transactions {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.times_out_at().is_some_and(|at| at <= now.wall) {
             self.counters.timeouts += 1;
-            self.fence(now, id, effects);
+            self.fence_producer(now, id, effects);
             return;
         }
-        if entry.retry_markers_at.is_some_and(|at| at <= now.mono) {
+        if entry.retry_markers_at.is_some_and(|at| at <= now.monotonic) {
             entry.retry_markers_at = None;
-            entry.markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
+            entry.pending_markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
         }
         // A timer was set only for the earliest of this transactional ID's deadlines, so schedule one for the next
         // deadline.
@@ -225,8 +230,8 @@ impl StateMachine for Transactions {
         let ids: Vec<TransactionalId> = self.entries.keys().cloned().collect();
         for id in ids {
             self.schedule_timeout(now, &id, effects);
-            match self.entries[&id].markers(&id) {
-                Some(markers) if markers.partitions.is_empty() => self.complete(now, &id, effects),
+            match self.entries[&id].pending_markers(&id) {
+                Some(markers) if markers.partitions.is_empty() => self.complete_transaction(now, &id, effects),
                 Some(markers) => effects.after_commit(markers),
                 None => {}
             }
@@ -237,7 +242,7 @@ impl StateMachine for Transactions {
     fn on_timer(&mut self, now: Now, timer: &Timer, effects: &mut Effects<Self>) {
         match timer {
             Timer::Id(id) => self.process_deadlines(now, id, effects),
-            Timer::Expiry => self.expire(now, effects),
+            Timer::Expiry => self.expire_idle_ids(now, effects),
         }
     }
 

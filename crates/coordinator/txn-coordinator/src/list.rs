@@ -43,7 +43,7 @@ impl Transactions {
     }
 
     /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
-    pub(crate) fn expire(&mut self, now: Now, effects: &mut Effects<Transactions>) {
+    pub(crate) fn expire_idle_ids(&mut self, now: Now, effects: &mut Effects<Transactions>) {
         let is_idle = |entry: &Entry| {
             !matches!(entry.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort)
                 && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
@@ -56,6 +56,6 @@ impl Transactions {
     }
 
     pub(crate) fn schedule_expiry(&self, now: Now, effects: &mut Effects<Transactions>) {
-        effects.schedule_timer(Timer::Expiry, now.mono.plus_millis(self.settings.expiry_check_ms));
+        effects.schedule_timer(Timer::Expiry, now.monotonic.plus_millis(self.settings.expiry_check_ms));
     }
 }

@@ -1,15 +1,15 @@
 //! Handles AddPartitionsToTxn and AddOffsetsToTxn, which add partitions to a transaction.
 
 use crate::entry::{Entry, State};
-use crate::waiting_requests::{Add, Request};
+use crate::waiting_requests::{AddPartitionsParams, Request};
 use crate::{TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode};
 
-impl Add {
+impl AddPartitionsParams {
     /// Returns whether the request was sent by a partition leader that is handling a Produce request, rather than by
     /// the producer itself.
-    fn is_from_leader(&self) -> bool {
+    fn is_from_partition_leader(&self) -> bool {
         self.verify_only || self.client_version >= 2
     }
 }
@@ -21,13 +21,19 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
-    pub fn add(&mut self, now: Now, ticket: PendingRequestId, add: Add, effects: &mut Effects<Transactions>) {
+    pub fn add_partitions(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        add: AddPartitionsParams,
+        effects: &mut Effects<Transactions>,
+    ) {
         if self.entries.get(&add.id).is_some_and(|entry| entry.is_starting_before_markers(add.producer)) {
             let id = TransactionalId::clone(&add.id);
-            return self.wait(now, ticket, &id, Request::Add(add), effects);
+            return self.park_request(now, ticket, &id, Request::Add(add), effects);
         }
         let entry = match self.validated_entry(&add.id, add.producer) {
-            Err(error) if add.is_from_leader() && self.is_stale_coordinator(&add.id, add.producer) => {
+            Err(error) if add.is_from_partition_leader() && self.is_stale_coordinator(&add.id, add.producer) => {
                 let reason =
                     format!("another coordinator has newer state for this transactional ID: {}", error.message);
                 return effects.reply(ticket, Err(ApiError::new(ErrorCode::NotCoordinator, reason)));
@@ -36,7 +42,7 @@ impl Transactions {
             Err(error) => return effects.reply(ticket, Err(error)),
         };
         let is_open = entry.state == State::Ongoing;
-        let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.has(topic, *partition);
+        let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.contains_partition(topic, *partition);
         let known: Vec<bool> = add.partitions.iter().map(has).collect();
         let codes = if add.verify_only {
             // TRANSACTION_ABORTABLE makes the client abort the transaction and start a new one.
@@ -58,7 +64,7 @@ impl Transactions {
     ///
     /// Kafka lacks this check, and needlessly fences the producer if a partition leader sends the request to the old
     /// coordinator.
-    fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): Transaction) -> bool {
+    fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): ProducerIdAndEpoch) -> bool {
         let known = self.entries.get(id).map(Entry::next_producer);
         known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
     }
@@ -69,7 +75,7 @@ impl Transactions {
     ///
     /// Returns INVALID_PRODUCER_ID_MAPPING if the transactional ID is unknown or has another producer ID, or
     /// PRODUCER_FENCED if the epoch does not match.
-    fn validated_entry(&self, id: &str, (producer_id, epoch): Transaction) -> Result<&Entry, ApiError> {
+    fn validated_entry(&self, id: &str, (producer_id, epoch): ProducerIdAndEpoch) -> Result<&Entry, ApiError> {
         let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
@@ -85,7 +91,7 @@ impl Transactions {
     }
 }
 
-fn with_partitions(mut entry: Entry, now: Now, add: &Add) -> Entry {
+fn with_partitions(mut entry: Entry, now: Now, add: &AddPartitionsParams) -> Entry {
     if entry.state != State::Ongoing {
         entry.started_at = now.wall;
         entry.partitions.clear();

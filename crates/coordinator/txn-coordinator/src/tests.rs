@@ -3,13 +3,16 @@
 mod kafka;
 mod machine;
 
-use crate::{Add, End, Init, Markers, Partitions, Settings, State, TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, Shard, Transaction, TransactionOutcome};
+use crate::{
+    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Markers, Partitions, Settings, State, TransactionalId,
+    Transactions, TxnReply,
+};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, Shard, TransactionOutcome};
 use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Builds a producer ID and epoch pair.
-pub(super) fn producer(id: i64, epoch: i16) -> Transaction {
+pub(super) fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
     (ProducerId(id), ProducerEpoch(epoch))
 }
 
@@ -28,7 +31,7 @@ pub(super) struct TxnFixture {
 
 impl TxnFixture {
     pub(super) fn new(version: i16) -> TxnFixture {
-        let now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
+        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
         let mut world = TxnFixture {
             shard: Shard::new(Transactions::new(Settings::default(), version)),
             now,
@@ -39,7 +42,7 @@ impl TxnFixture {
             next_producer: 1,
             version,
         };
-        world.shard.open(now, Offset::ZERO, Offset::ZERO);
+        world.shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
         world
     }
 
@@ -72,7 +75,7 @@ impl TxnFixture {
         self.replies.remove(&ticket)
     }
 
-    fn producer_from_reply(&mut self, ticket: u64) -> Result<Transaction, ErrorCode> {
+    fn producer_from_reply(&mut self, ticket: u64) -> Result<ProducerIdAndEpoch, ErrorCode> {
         match self.take_reply(ticket).expect("answered") {
             Ok(TxnReply::Producer(producer)) => Ok(producer),
             Ok(other) => panic!("{other:?}"),
@@ -81,15 +84,17 @@ impl TxnFixture {
     }
 
     /// Sends InitProducerId as the broker does, retrying with a new producer ID if one is needed.
-    pub(super) fn start_init(&mut self, id: &str, current_producer: Option<Transaction>) -> u64 {
-        let mut init = Init { id: id.into(), timeout_ms: 60_000, current_producer, new_producer_id: None };
+    pub(super) fn start_init(&mut self, id: &str, current_producer: Option<ProducerIdAndEpoch>) -> u64 {
+        let mut init =
+            InitProducerIdParams { id: id.into(), timeout_ms: 60_000, current_producer, new_producer_id: None };
         let again = init.clone();
-        let ticket = self.send_request(|machine, now, ticket, effects| machine.init(now, ticket, again, effects));
+        let ticket =
+            self.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, again, effects));
         if !matches!(self.replies.get(&ticket), Some(Ok(TxnReply::NeedsProducerId))) {
             return ticket;
         }
         init.new_producer_id = Some(self.next_producer_id());
-        self.send_request(|machine, now, ticket, effects| machine.init(now, ticket, init, effects))
+        self.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, init, effects))
     }
 
     fn next_producer_id(&mut self) -> ProducerId {
@@ -97,19 +102,28 @@ impl TxnFixture {
         ProducerId(self.next_producer - 1)
     }
 
-    pub(super) fn init(&mut self, id: &str, known: Option<Transaction>) -> Result<Transaction, ErrorCode> {
+    pub(super) fn init(
+        &mut self,
+        id: &str,
+        known: Option<ProducerIdAndEpoch>,
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         let ticket = self.start_init(id, known);
         self.producer_from_reply(ticket)
     }
 
-    pub(super) fn start_add(&mut self, producer: Transaction, partitions: &[(&str, i32)], verify_only: bool) -> u64 {
+    pub(super) fn start_add(
+        &mut self,
+        producer: ProducerIdAndEpoch,
+        partitions: &[(&str, i32)],
+        verify_only: bool,
+    ) -> u64 {
         let partitions = partitions.iter().map(|(topic, partition)| ((*topic).into(), *partition)).collect();
         let client_version = if verify_only { 0 } else { 2 };
-        let add = Add { id: "tx".into(), producer, partitions, verify_only, client_version };
-        self.send_request(|machine, now, ticket, effects| machine.add(now, ticket, add, effects))
+        let add = AddPartitionsParams { id: "tx".into(), producer, partitions, verify_only, client_version };
+        self.send_request(|machine, now, ticket, effects| machine.add_partitions(now, ticket, add, effects))
     }
 
-    pub(super) fn add(&mut self, producer: Transaction, partitions: &[(&str, i32)]) -> Result<(), ErrorCode> {
+    pub(super) fn add(&mut self, producer: ProducerIdAndEpoch, partitions: &[(&str, i32)]) -> Result<(), ErrorCode> {
         let ticket = self.start_add(producer, partitions, false);
         self.error_codes(ticket).map(|codes| assert!(codes.iter().all(|code| *code == ErrorCode::None), "{codes:?}"))
     }
@@ -124,15 +138,15 @@ impl TxnFixture {
 
     pub(super) fn end(
         &mut self,
-        producer: Transaction,
+        producer: ProducerIdAndEpoch,
         outcome: TransactionOutcome,
         client_version: i16,
-    ) -> Result<Transaction, ErrorCode> {
-        let mut end = End { id: "tx".into(), producer, outcome, client_version, new_producer_id: None };
-        let mut ticket = self.send_request(|machine, now, ticket, effects| machine.end(now, ticket, &end, effects));
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
+        let mut end = EndTxnParams { id: "tx".into(), producer, outcome, client_version, new_producer_id: None };
+        let mut ticket = self.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
         if matches!(self.replies.get(&ticket), Some(Ok(TxnReply::NeedsProducerId))) {
             end.new_producer_id = Some(self.next_producer_id());
-            ticket = self.send_request(|machine, now, ticket, effects| machine.end(now, ticket, &end, effects));
+            ticket = self.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
         }
         self.producer_from_reply(ticket)
     }
@@ -153,7 +167,7 @@ impl TxnFixture {
     }
 
     pub(super) fn advance_time(&mut self, ms: i64) {
-        self.now = Now { mono: self.now.mono.plus_millis(ms), wall: self.now.wall.plus_millis(ms) };
+        self.now = Now { monotonic: self.now.monotonic.plus_millis(ms), wall: self.now.wall.plus_millis(ms) };
         let now = self.now;
         self.shard.tick(now);
         self.commit();
@@ -172,10 +186,10 @@ impl TxnFixture {
                 .expect("readable")
                 .expect("the record type should be known");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.load(&record, RecordOrigin::Loaded { offset, transaction: None });
+            shard.replay_record(&record, RecordOrigin::Loaded { offset, transaction: None });
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
-        shard.open(self.now, end, end);
+        shard.finish_loading(self.now, end, end);
         self.shard = shard;
         self.markers.clear();
         self.commit();
@@ -282,14 +296,14 @@ fn abort_sent_while_previous_commit_is_completing_waits_instead_of_being_fenced(
         }
         world.add(txn, &[("t", 0)]).unwrap();
         let next = world.end(txn, TransactionOutcome::Commit, 2).unwrap();
-        let end = End {
+        let end = EndTxnParams {
             id: "tx".into(),
             producer: next,
             outcome: TransactionOutcome::Abort,
             client_version: 2,
             new_producer_id: None,
         };
-        let early = world.send_request(|machine, now, ticket, effects| machine.end(now, ticket, &end, effects));
+        let early = world.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
         let added = world.start_add(next, &[("t", 0)], false);
         assert!(world.take_reply(early).is_none() && world.take_reply(added).is_none());
         assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(next), "repeated");
@@ -468,8 +482,9 @@ fn idle_transactional_id_expires_but_active_one_does_not() {
 fn invalid_transaction_timeout_is_rejected() {
     let mut world = TxnFixture::new(2);
     for timeout_ms in [0, -1, 900_001] {
-        let init = Init { id: "tx".into(), timeout_ms, current_producer: None, new_producer_id: None };
-        let ticket = world.send_request(|machine, now, ticket, effects| machine.init(now, ticket, init, effects));
+        let init = InitProducerIdParams { id: "tx".into(), timeout_ms, current_producer: None, new_producer_id: None };
+        let ticket =
+            world.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, init, effects));
         assert_eq!(world.producer_from_reply(ticket), Err(ErrorCode::InvalidTransactionTimeout));
     }
 }

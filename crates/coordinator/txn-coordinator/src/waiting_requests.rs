@@ -3,7 +3,7 @@
 //! few milliseconds.
 
 use crate::{Timer, TransactionalId, Transactions, TxnReply};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
 use types::{ApiError, ErrorCode, Monotonic, ProducerId};
 
 /// Maximum time in ms that a request waits for transaction markers to be written. The limit is needed because markers
@@ -23,14 +23,14 @@ pub(crate) struct WaitingTxnRequest {
 /// The types of request that can wait for the previous transaction's markers to be written.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
-    Init(Init),
-    Add(Add),
-    End(End),
+    Init(InitProducerIdParams),
+    Add(AddPartitionsParams),
+    End(EndTxnParams),
 }
 
 impl Transactions {
     /// Parks a request until the transaction of `id` completes.
-    pub(crate) fn wait(
+    pub(crate) fn park_request(
         &mut self,
         now: Now,
         request_id: PendingRequestId,
@@ -40,7 +40,7 @@ impl Transactions {
     ) {
         match self.entries.get_mut(id) {
             Some(entry) if entry.waiting_requests.len() < MAX_WAITING_REQUESTS => {
-                let deadline = now.mono.plus_millis(WAIT_MS_MAX);
+                let deadline = now.monotonic.plus_millis(WAIT_MS_MAX);
                 entry.waiting_requests.push(WaitingTxnRequest { request_id, deadline, request });
                 effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
             }
@@ -54,9 +54,9 @@ impl Transactions {
             self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting_requests)).unwrap_or_default();
         for WaitingTxnRequest { request_id, request, .. } in waiting {
             match request {
-                Request::Init(init) => self.init(now, request_id, init, effects),
-                Request::Add(add) => self.add(now, request_id, add, effects),
-                Request::End(end) => self.end(now, request_id, &end, effects),
+                Request::Init(init) => self.init_producer_id(now, request_id, init, effects),
+                Request::Add(add) => self.add_partitions(now, request_id, add, effects),
+                Request::End(end) => self.end_txn(now, request_id, &end, effects),
             }
         }
     }
@@ -64,7 +64,7 @@ impl Transactions {
     /// Rejects waiting requests whose deadline has passed.
     pub(crate) fn reject_expired(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        for late in entry.waiting_requests.extract_if(.., |waiting| waiting.deadline <= now.mono) {
+        for late in entry.waiting_requests.extract_if(.., |waiting| waiting.deadline <= now.monotonic) {
             effects.reply(late.request_id, concurrent_txn_error());
         }
     }
@@ -79,11 +79,11 @@ fn concurrent_txn_error() -> Result<TxnReply, ApiError> {
 
 /// A request to add partitions to a transaction, or to verify them.
 #[derive(Clone, Debug)]
-pub struct Add {
+pub struct AddPartitionsParams {
     /// The transactional ID.
     pub id: TransactionalId,
     /// The producer ID and epoch.
-    pub producer: Transaction,
+    pub producer: ProducerIdAndEpoch,
     /// Topics and partitions.
     pub partitions: Vec<(Box<str>, i32)>,
     /// Whether to only verify that the client has already added the partitions to its transaction.
@@ -94,24 +94,24 @@ pub struct Add {
 
 /// An InitProducerId request for a transactional ID.
 #[derive(Clone, Debug)]
-pub struct Init {
+pub struct InitProducerIdParams {
     /// The transactional ID.
     pub id: TransactionalId,
     /// The transaction timeout in ms.
     pub timeout_ms: i32,
     /// The client's current producer ID and epoch, if it is recovering from an error.
-    pub current_producer: Option<Transaction>,
+    pub current_producer: Option<ProducerIdAndEpoch>,
     /// An unused producer ID, supplied after [`TxnReply::NeedsProducerId`].
     pub new_producer_id: Option<ProducerId>,
 }
 
 /// An EndTxn request.
 #[derive(Clone, Debug)]
-pub struct End {
+pub struct EndTxnParams {
     /// The transactional ID.
     pub id: TransactionalId,
     /// The producer ID and epoch.
-    pub producer: Transaction,
+    pub producer: ProducerIdAndEpoch,
     /// Whether to commit or abort.
     pub outcome: TransactionOutcome,
     /// The `transaction.version` that the client uses.

@@ -2,15 +2,17 @@
 //! the entire heap.
 
 use coordinator_core::{Effects, Now, PendingRequestId, Shard};
-use thalweg_txn_coordinator::{Add, Init, Settings, TransactionalId, Transactions, TxnReply};
+use thalweg_txn_coordinator::{
+    AddPartitionsParams, InitProducerIdParams, Settings, TransactionalId, Transactions, TxnReply,
+};
 use types::{Monotonic, Offset, ProducerId, Timestamp};
 
 #[global_allocator]
 static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
-const IDS: i64 = 100_000;
+const TRANSACTIONAL_ID_COUNT: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
-const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
+const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000) };
 
 /// A shard whose log commits immediately and discards its records.
 struct AutoCommitShard {
@@ -40,19 +42,23 @@ impl AutoCommitShard {
 fn open_transaction_uses_at_most_one_kilobyte() {
     let mut log =
         AutoCommitShard { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, request_count: 0 };
-    log.shard.open(NOW, Offset::ZERO, Offset::ZERO);
+    log.shard.finish_loading(NOW, Offset::ZERO, Offset::ZERO);
     let before = counting_allocator::live_bytes();
-    for number in 0..IDS {
+    for number in 0..TRANSACTIONAL_ID_COUNT {
         let id: TransactionalId = format!("an-application-of-average-name-{number}").into();
         let new_producer_id = Some(ProducerId(number));
-        let init =
-            Init { id: TransactionalId::clone(&id), timeout_ms: 60_000, current_producer: None, new_producer_id };
-        let reply = log.send_request(|machine, ticket, effects| machine.init(NOW, ticket, init, effects));
+        let init = InitProducerIdParams {
+            id: TransactionalId::clone(&id),
+            timeout_ms: 60_000,
+            current_producer: None,
+            new_producer_id,
+        };
+        let reply = log.send_request(|machine, ticket, effects| machine.init_producer_id(NOW, ticket, init, effects));
         let TxnReply::Producer(producer) = reply else { panic!("{reply:?}") };
         let partitions = vec![("a-topic-of-average-name".into(), 7)];
-        let add = Add { id, producer, partitions, verify_only: false, client_version: 2 };
-        log.send_request(|machine, ticket, effects| machine.add(NOW, ticket, add, effects));
+        let add = AddPartitionsParams { id, producer, partitions, verify_only: false, client_version: 2 };
+        log.send_request(|machine, ticket, effects| machine.add_partitions(NOW, ticket, add, effects));
     }
-    let each = (counting_allocator::live_bytes() - before) / IDS;
-    assert!(each <= BYTES_MAX, "{each} bytes for each of {IDS} IDs");
+    let each = (counting_allocator::live_bytes() - before) / TRANSACTIONAL_ID_COUNT;
+    assert!(each <= BYTES_MAX, "{each} bytes for each of {TRANSACTIONAL_ID_COUNT} IDs");
 }

@@ -29,7 +29,7 @@ impl Controller {
                 if records.len() >= MAX_ACLS_PER_REQUEST {
                     return Err(too_many_acls_error());
                 }
-                records.push((record(self.random_uuid(), &acl).into(), 0));
+                records.push((acl_record(self.random_uuid(), &acl).into(), 0));
                 known.insert(acl);
                 Ok(())
             });
@@ -50,8 +50,8 @@ impl Controller {
         let known = self.acls();
         let mut removed: BTreeSet<Uuid> = BTreeSet::new();
         let filter_results = request.filters.iter().map(|requested| {
-            let selected = filter(requested).and_then(|filter| {
-                let found: Vec<_> = known.iter().filter(|(_, acl)| filter.has(acl)).collect();
+            let selected = parse_acl_filter(requested).and_then(|filter| {
+                let found: Vec<_> = known.iter().filter(|(_, acl)| filter.matches(acl)).collect();
                 let new = found.iter().filter(|(id, _)| !removed.contains(id)).count();
                 if removed.len() + new > MAX_ACLS_PER_REQUEST { Err(too_many_acls_error()) } else { Ok(found) }
             });
@@ -87,7 +87,7 @@ impl Controller {
             [requested.resource_type, requested.resource_pattern_type, requested.operation, requested.permission_type];
         let acl = Acl::from_codes(codes, &requested.resource_name, &requested.principal, &requested.host);
         let acl = acl.ok_or_else(|| invalid_field_error(codes))?;
-        acl.check()?;
+        acl.validate()?;
         if acl.has_host_range() && !self.version().supports_acl_host_ranges() {
             let reason = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
@@ -120,7 +120,7 @@ fn too_many_acls_error() -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
-fn filter(requested: &DeleteAclsFilter<'_>) -> Result<Filter, ApiError> {
+fn parse_acl_filter(requested: &DeleteAclsFilter<'_>) -> Result<Filter, ApiError> {
     let codes =
         [requested.resource_type_filter, requested.pattern_type_filter, requested.operation, requested.permission_type];
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
@@ -129,7 +129,7 @@ fn filter(requested: &DeleteAclsFilter<'_>) -> Result<Filter, ApiError> {
     Filter::from_codes(codes, texts).ok_or_else(unknown)
 }
 
-fn record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {
+fn acl_record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {
     AccessControlEntryRecord {
         id,
         resource_type: acl.resource_type.code(),

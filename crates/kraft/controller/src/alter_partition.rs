@@ -90,7 +90,7 @@ impl Controller {
         isr.sort_unstable();
         isr.dedup();
         let spec = PartitionChangeSpec { isr: Some(isr), ..PartitionChangeSpec::default() };
-        let changed = self.repartition(topic, partition, spec, |node| self.can_lead(partition, node));
+        let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
         let Some((next, record)) = changed else { return Ok(partition.clone()) };
         let record = PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
         records.push((record.into(), self.version().partition_version()));

@@ -237,7 +237,7 @@ impl Controller {
         let is_fenced = !hands_over && (wants_inactive || (was_fenced && !is_caught_up));
         let records = match (hands_over, is_fenced) {
             (true, _) => self.start_controlled_shutdown(node, epoch, log_end),
-            (_, true) => self.fence(node),
+            (_, true) => self.fence_broker(node),
             (_, false) => self.unfence_and_update_dirs(node, epoch, was_fenced, request),
         };
         let response = BrokerHeartbeatResponse {
@@ -360,7 +360,7 @@ impl Controller {
     /// Returns the records that fence a broker that has stopped, exited or timed out, and elect new leaders for its
     /// partitions.
     #[must_use]
-    pub fn fence(&self, node: NodeId) -> Vec<VersionedRecord> {
+    pub fn fence_broker(&self, node: NodeId) -> Vec<VersionedRecord> {
         let Some(broker) = self.image.broker(node).filter(|broker| !broker.is_fenced()) else { return Vec::new() };
         let mut records = vec![self.fencing_record(node, broker.epoch(), 1)];
         records.extend(self.handle_offline_brokers(&[node], &[]));
@@ -458,10 +458,10 @@ impl Controller {
             let is_online = is_online(partition);
             let offline = if is_online { Vec::new() } else { vec![node] };
             let can_lead = |other| if other == node { is_online } else { self.can_lead(partition, other) };
-            self.repartition(
+            self.build_partition_change(
                 topic,
                 partition,
-                PartitionChangeSpec { offline, elect: self.election(topic), ..PartitionChangeSpec::default() },
+                PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() },
                 can_lead,
             )
         })
@@ -475,14 +475,16 @@ impl Controller {
                 return None;
             }
             let (offline_nodes, unclean_shutdown, elect) =
-                (offline.to_vec(), unclean_shutdown.to_vec(), self.election(topic));
+                (offline.to_vec(), unclean_shutdown.to_vec(), self.election_type_for(topic));
             let spec = PartitionChangeSpec {
                 offline: offline_nodes,
                 unclean_shutdown,
                 elect,
                 ..PartitionChangeSpec::default()
             };
-            self.repartition(topic, partition, spec, |node| !offline.contains(&node) && self.can_lead(partition, node))
+            self.build_partition_change(topic, partition, spec, |node| {
+                !offline.contains(&node) && self.can_lead(partition, node)
+            })
         })
     }
 

@@ -46,7 +46,7 @@ impl Controller {
     }
 
     fn quota_records(&self, entry: &asked::EntryData<'_>) -> Result<Vec<ClientQuotaRecord<'static>>, ApiError> {
-        let entity = entity(&entry.entity)?;
+        let entity = parse_quota_entity(&entry.entity)?;
         let mut key: QuotaEntity = entity.iter().map(|(kind, name)| (kind.name().to_owned(), name.clone())).collect();
         key.sort();
         let known: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
@@ -93,29 +93,29 @@ fn to_record_entity((kind, name): &(String, Option<String>)) -> EntityData<'stat
     }
 }
 
-fn invalid<T>(reason: impl Into<Cow<'static, str>>) -> Result<T, ApiError> {
+fn invalid_request<T>(reason: impl Into<Cow<'static, str>>) -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::InvalidRequest, reason))
 }
 
-fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
+fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
     let mut entity = quota::Entity::new();
     for part in parts {
         let Some(kind) = EntityKind::from_name(&part.entity_type) else {
-            return invalid(format!("Unhandled client quota entity type: {}", part.entity_type));
+            return invalid_request(format!("Unhandled client quota entity type: {}", part.entity_type));
         };
         if part.entity_name.as_deref() == Some("") {
-            return invalid(format!("Empty {} not supported", kind.name()));
+            return invalid_request(format!("Empty {} not supported", kind.name()));
         }
         entity.insert(kind, part.entity_name.as_deref().map(str::to_owned));
     }
     match entity.get(&EntityKind::Ip) {
-        None if entity.is_empty() => invalid("Invalid empty client quota entity"),
+        None if entity.is_empty() => invalid_request("Invalid empty client quota entity"),
         Some(_) if entity.len() > 1 => {
-            invalid("Invalid quota entity combination, IP entity should not be combined with User or ClientId")
+            invalid_request("Invalid quota entity combination, IP entity should not be combined with User or ClientId")
         }
         // Reject host names. Kafka accepts any host name that resolves, but then compares it with client IP addresses,
         // so such a quota never applies.
-        Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => invalid(format!("{ip} is not a valid IP address.")),
+        Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => invalid_request(format!("{ip} is not a valid IP address.")),
         _ => Ok(entity),
     }
 }
@@ -123,16 +123,16 @@ fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
 fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiError> {
     let is_of_ip = entity.contains_key(&EntityKind::Ip);
     let quota = Quota::from_name(key).filter(|quota| (*quota == Quota::ConnectionCreationRate) == is_of_ip);
-    let Some(quota) = quota else { return invalid(format!("Invalid configuration key {key}")) };
+    let Some(quota) = quota else { return invalid_request(format!("Invalid configuration key {key}")) };
     if value.is_nan() || value <= 0.0 {
-        return invalid(format!("Quota {key} must be greater than 0"));
+        return invalid_request(format!("Quota {key} must be greater than 0"));
     }
     let (max, kind) = if is_of_ip { (f64::from(i32::MAX), "an INT") } else { (i64::MAX as f64, "a LONG") };
     if quota.is_integer() && value > max {
-        return invalid(format!("Proposed value for {key} is too large for {kind}."));
+        return invalid_request(format!("Proposed value for {key} is too large for {kind}."));
     }
     if quota.is_integer() && (value - value.round()).abs() > EPSILON {
-        return invalid(format!("{key} cannot be a fractional value."));
+        return invalid_request(format!("{key} cannot be a fractional value."));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::{
-    ConfigSupport, ConfigType, RestoreSource, Row, Update, append_or_subtract, broker_config_def,
+    ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, RestoreSource, append_or_subtract, broker_config_def,
     check_listener_config, client_metrics_row, group_row, is_of_listener, is_ssl_store_config, list_items, node_row,
     topic_row, validate_topic,
 };
@@ -20,17 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ConfigError, ErrorCode, NodeId};
 
 mod resource_type {
-    pub(super) const TOPIC: i8 = 2;
-    pub(super) const BROKER: i8 = 4;
+    pub(super) const TOPIC_RESOURCE_TYPE: i8 = 2;
+    pub(super) const BROKER_RESOURCE_TYPE: i8 = 4;
     pub(super) const CLIENT_METRICS: i8 = 16;
-    pub(super) const GROUP: i8 = 32;
+    pub(super) const GROUP_RESOURCE_TYPE: i8 = 32;
 }
 
 mod operation {
-    pub(super) const SET: i8 = 0;
-    pub(super) const DELETE: i8 = 1;
-    pub(super) const APPEND: i8 = 2;
-    pub(super) const SUBTRACT: i8 = 3;
+    pub(super) const OP_SET: i8 = 0;
+    pub(super) const OP_DELETE: i8 = 1;
+    pub(super) const OP_APPEND: i8 = 2;
+    pub(super) const OP_SUBTRACT: i8 = 3;
 }
 
 type Values = BTreeMap<String, String>;
@@ -109,7 +109,7 @@ impl Controller {
         ControllerResult { records, response: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
     }
 
-    fn current(&self, kind: i8, name: &str) -> Values {
+    fn current_configs(&self, kind: i8, name: &str) -> Values {
         self.image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
@@ -120,7 +120,7 @@ impl Controller {
         changes: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
         author: Option<&DeadLetterAuthor>,
     ) -> Result<Values, ApiError> {
-        let mut values = self.current(kind, name);
+        let mut values = self.current_configs(kind, name);
         let last_author = values.remove_entry(dead_letters::DLQ_AUTHOR_CONFIG);
         let mut seen = BTreeSet::new();
         for (key, operation, value) in changes {
@@ -128,17 +128,17 @@ impl Controller {
                 let reason = format!("Error due to duplicate config keys: {key}");
                 return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
             }
-            self.change(kind, &mut values, key, operation, value)?;
+            self.alter_resource_configs(kind, &mut values, key, operation, value)?;
         }
         self.check_values(kind, name, &values)?;
         values.extend(last_author);
-        if seen.iter().any(|key| key.starts_with(dead_letters::PREFIX)) {
+        if seen.iter().any(|key| key.starts_with(dead_letters::DLQ_CONFIG_PREFIX)) {
             self.set_author(&mut values, author);
         }
         Ok(values)
     }
 
-    fn change(
+    fn alter_resource_configs(
         &self,
         kind: i8,
         values: &mut Values,
@@ -149,22 +149,25 @@ impl Controller {
         let needs_value =
             || ApiError::new(ErrorCode::InvalidRequest, format!("Null value not supported for the operation on {key}"));
         match operation {
-            operation::SET => {
+            operation::OP_SET => {
                 values.insert(key.to_owned(), value.ok_or_else(needs_value)?.to_owned());
             }
-            operation::DELETE => {
+            operation::OP_DELETE => {
                 values.remove(key);
             }
-            operation::APPEND | operation::SUBTRACT => {
-                let row = row(kind, key).filter(|row| row.config_type == ConfigType::List).ok_or_else(|| {
-                    ApiError::new(
-                        ErrorCode::InvalidConfig,
-                        format!("Can't append to or subtract from {key}: it is not a list."),
-                    )
-                })?;
+            operation::OP_APPEND | operation::OP_SUBTRACT => {
+                let row = config_definition(kind, key).filter(|row| row.config_type == ConfigType::List).ok_or_else(
+                    || {
+                        ApiError::new(
+                            ErrorCode::InvalidConfig,
+                            format!("Can't append to or subtract from {key}: it is not a list."),
+                        )
+                    },
+                )?;
                 let default = row.default.unwrap_or_default().to_owned();
                 let now = values.get(key).cloned().unwrap_or(default);
-                let changed = append_or_subtract(&now, value.ok_or_else(needs_value)?, operation == operation::APPEND);
+                let changed =
+                    append_or_subtract(&now, value.ok_or_else(needs_value)?, operation == operation::OP_APPEND);
                 values.insert(key.to_owned(), changed);
             }
             other => {
@@ -178,37 +181,40 @@ impl Controller {
     fn check_values(&self, kind: i8, name: &str, values: &Values) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
         match kind {
-            resource_type::TOPIC if name.is_empty() => {
+            resource_type::TOPIC_RESOURCE_TYPE if name.is_empty() => {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Default topic resources are not allowed."))
             }
-            resource_type::TOPIC => {
+            resource_type::TOPIC_RESOURCE_TYPE => {
                 check_topic_name(name).map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
                 if self.image.topics().by_name(name).is_none() {
                     let reason = format!("The topic '{name}' does not exist.");
                     return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
                 }
-                let before = self.current(kind, name);
-                let origin = values.get(RestoreSource::CONFIG);
-                if origin.is_some() && origin != before.get(RestoreSource::CONFIG) {
-                    return Err(invalid(format!("{} can only be set when a topic is created", RestoreSource::CONFIG)));
+                let before = self.current_configs(kind, name);
+                let origin = values.get(RestoreSource::CONFIG_NAME);
+                if origin.is_some() && origin != before.get(RestoreSource::CONFIG_NAME) {
+                    return Err(invalid(format!(
+                        "{} can only be set when a topic is created",
+                        RestoreSource::CONFIG_NAME
+                    )));
                 }
                 InternalTopic::by_name(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
                 validate_topic(values)
                     .and_then(|()| self.check_tiered_storage(&before, values))
                     .map_err(|error| invalid(error.into()))
             }
-            resource_type::BROKER => self.check_broker_values(name, values),
+            resource_type::BROKER_RESOURCE_TYPE => self.check_broker_values(name, values),
             resource_type::CLIENT_METRICS => check_client_metrics(name, values),
-            resource_type::GROUP if name.is_empty() => {
+            resource_type::GROUP_RESOURCE_TYPE if name.is_empty() => {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Default group resources are not allowed."))
             }
-            resource_type::GROUP => {
+            resource_type::GROUP_RESOURCE_TYPE => {
                 let unknown = values.keys().find(|key| group_row(key).is_none());
                 if let Some(key) = unknown {
                     return Err(invalid(format!("Unknown group config name: {key}")));
                 }
                 let check = |(key, value): (&String, &String)| {
-                    group_row(key).map_or(Ok(()), |row| row.check(value))?;
+                    group_row(key).map_or(Ok(()), |row| row.validate_value(value))?;
                     self.check_group_bounds(key, value)?;
                     self.check_group_constraints(key, value.trim())
                 };
@@ -228,7 +234,10 @@ impl Controller {
     /// Validates a topic's tiered storage configs and the change from its current ones.
     pub(crate) fn check_tiered_storage(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
         let of_all = |name: &str| {
-            self.image.configs(resource_type::BROKER, "").find(|(key, _)| *key == name).map(|(_, value)| value)
+            self.image
+                .configs(resource_type::BROKER_RESOURCE_TYPE, "")
+                .find(|(key, _)| *key == name)
+                .map(|(_, value)| value)
         };
         let node = |name: &str| of_all(name).or_else(|| self.settings.node_configs.get(name).map(String::as_str));
         config::validate_tiered_storage(before, topic, &|name| node(name).map(str::to_owned))
@@ -310,12 +319,12 @@ impl Controller {
             }
         }
         check_update_modes(name, values)?;
-        let before = self.current(resource_type::BROKER, name);
+        let before = self.current_configs(resource_type::BROKER_RESOURCE_TYPE, name);
         let mut changed = values.iter().filter(|(key, value)| before.get(*key) != Some(value));
         let resolved = changed.try_for_each(|(key, value)| config::check_resolved(key, value));
         resolved.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
-        if self.image.feature(ELIGIBLE_REPLICAS) > 0 {
-            let is_known = self.image.configs(resource_type::BROKER, "").any(|(key, _)| key == MIN_ISR);
+        if self.image.feature_level(ELIGIBLE_REPLICAS) > 0 {
+            let is_known = self.image.configs(resource_type::BROKER_RESOURCE_TYPE, "").any(|(key, _)| key == MIN_ISR);
             let is_set = values.contains_key(MIN_ISR);
             let breaks_rule = if name.is_empty() { is_known && !is_set } else { is_set };
             if breaks_rule {
@@ -330,7 +339,7 @@ impl Controller {
         let check = |(key, value): (&String, &String)| match is_of_listener(key) {
             true => check_listener_config(key, value, &listeners),
             false => {
-                broker_config_def(key).map_or(Ok(()), |row| row.check(value))?;
+                broker_config_def(key).map_or(Ok(()), |row| row.validate_value(value))?;
                 self.check_dynamic_config(name, key, value.trim())
             }
         };
@@ -350,9 +359,11 @@ impl Controller {
     /// A replica is eligible to lead because it left the ISR while the ISR was too small to commit any records. That
     /// guarantee no longer holds once the minimum changes.
     fn clear_elr_record(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
-        let is_bound = key == MIN_ISR && matches!(kind, resource_type::TOPIC | resource_type::BROKER);
-        let topic_name = Cow::Owned(if kind == resource_type::TOPIC { name.to_owned() } else { String::new() });
-        (is_bound && self.image.feature(ELIGIBLE_REPLICAS) > 0)
+        let is_bound =
+            key == MIN_ISR && matches!(kind, resource_type::TOPIC_RESOURCE_TYPE | resource_type::BROKER_RESOURCE_TYPE);
+        let topic_name =
+            Cow::Owned(if kind == resource_type::TOPIC_RESOURCE_TYPE { name.to_owned() } else { String::new() });
+        (is_bound && self.image.feature_level(ELIGIBLE_REPLICAS) > 0)
             .then(|| (ClearElrRecord { topic_name, ..ClearElrRecord::default() }.into(), 0))
     }
 
@@ -363,7 +374,7 @@ impl Controller {
             let (resource_name, value) = (Cow::Owned(name), value.map(Cow::Owned));
             let name = Cow::Borrowed(MIN_ISR);
             let record = ConfigRecord {
-                resource_type: resource_type::BROKER,
+                resource_type: resource_type::BROKER_RESOURCE_TYPE,
                 resource_name,
                 name,
                 value,
@@ -371,7 +382,8 @@ impl Controller {
             };
             (record.into(), 0)
         };
-        let is_set = |name: &str| self.image.configs(resource_type::BROKER, name).any(|(key, _)| key == MIN_ISR);
+        let is_set =
+            |name: &str| self.image.configs(resource_type::BROKER_RESOURCE_TYPE, name).any(|(key, _)| key == MIN_ISR);
         let named = self.image.brokers().map(|broker| broker.node().to_string()).filter(|name| is_set(name));
         let mut records: Vec<VersionedRecord> = named.map(|name| record(name, None)).collect();
         if !is_set("") {
@@ -397,7 +409,7 @@ impl Controller {
         if validate_only {
             return None;
         }
-        let current = self.current(kind, name);
+        let current = self.current_configs(kind, name);
         let keys: BTreeSet<&String> = current.keys().chain(changed.keys()).collect();
         for key in keys {
             if current.get(key) != changed.get(key) {
@@ -429,7 +441,7 @@ fn check_client_metrics(name: &str, values: &Values) -> Result<(), ApiError> {
         // INVALID_REQUEST.
         let is_of_type = row.config_type != ConfigType::Int || value.trim().parse::<i32>().is_ok();
         let code = if is_of_type { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
-        row.check(value).map_err(|reason| ApiError::new(code, reason))?;
+        row.validate_value(value).map_err(|reason| ApiError::new(code, reason))?;
     }
     Ok(())
 }
@@ -453,15 +465,17 @@ fn check_update_modes(name: &str, values: &Values) -> Result<(), ApiError> {
             format!("Cannot update these configs {reason}: [{}]", invalid_keys.join(", ")),
         ))
     };
-    let is_fixed = |key: &str, row: &Row| {
-        (row.update == Update::ReadOnly && !is_of_listener(key)) || row.support == ConfigSupport::UnsafeToIgnore
+    let is_fixed = |key: &str, row: &ConfigDef| {
+        (row.update == DynamicUpdateMode::ReadOnly && !is_of_listener(key))
+            || row.support == ConfigSupport::UnsafeToIgnore
     };
     reject("dynamically", &|key| {
         STARTUP_ONLY_CONFIGS.contains(&key) || broker_config_def(key).is_none_or(|row| is_fixed(key, row))
     })?;
     reject("without a listener prefix (use listener.name.NAME.CONFIG)", &is_ssl_store_config)?;
-    let is_one_brokers =
-        |key: &str| is_of_listener(key) || broker_config_def(key).is_some_and(|row| row.update == Update::PerBroker);
+    let is_one_brokers = |key: &str| {
+        is_of_listener(key) || broker_config_def(key).is_some_and(|row| row.update == DynamicUpdateMode::PerBroker)
+    };
     reject("at default cluster level", &|key| name.is_empty() && is_one_brokers(key))
 }
 
@@ -482,11 +496,11 @@ fn replacement_values<'a>(entries: impl Iterator<Item = (&'a str, Option<&'a str
     Ok(values)
 }
 
-fn row(kind: i8, key: &str) -> Option<&'static Row> {
+fn config_definition(kind: i8, key: &str) -> Option<&'static ConfigDef> {
     match kind {
-        resource_type::TOPIC => topic_row(key),
-        resource_type::BROKER => broker_config_def(key),
-        resource_type::GROUP => group_row(key),
+        resource_type::TOPIC_RESOURCE_TYPE => topic_row(key),
+        resource_type::BROKER_RESOURCE_TYPE => broker_config_def(key),
+        resource_type::GROUP_RESOURCE_TYPE => group_row(key),
         resource_type::CLIENT_METRICS => client_metrics_row(key),
         _ => None,
     }

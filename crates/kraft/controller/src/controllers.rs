@@ -19,7 +19,7 @@ impl Controller {
         &mut self,
         request: &ControllerRegistrationRequest<'_>,
     ) -> ControllerResult<ControllerRegistrationResponse<'static>> {
-        self.controllers.insert(NodeId(request.controller_id), record(request));
+        self.controllers.insert(NodeId(request.controller_id), registration_record(request));
         let records = self.missing_registration_records(self.version());
         ControllerResult { records, response: ControllerRegistrationResponse::default() }
     }
@@ -56,7 +56,7 @@ impl Controller {
     }
 }
 
-fn record(request: &ControllerRegistrationRequest<'_>) -> RegisterControllerRecord<'static> {
+fn registration_record(request: &ControllerRegistrationRequest<'_>) -> RegisterControllerRecord<'static> {
     let end_points = request.listeners.iter().map(|listener| ControllerEndpoint {
         name: Cow::Owned(listener.name.to_string()),
         host: Cow::Owned(listener.host.to_string()),

@@ -12,11 +12,11 @@ use std::net::IpAddr;
 /// The group config that names the dead-letter topic.
 pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 /// The prefix of the group configs for dead letters.
-pub(crate) const PREFIX: &str = "errors.deadletterqueue.";
+pub(crate) const DLQ_CONFIG_PREFIX: &str = "errors.deadletterqueue.";
 /// The group config that stores, as `principal@host`, the user who last changed the group's dead-letter configs.
 /// Clients can neither set nor describe this config.
 pub(crate) const DLQ_AUTHOR_CONFIG: &str = "thalweg.deadletterqueue.author";
-const GROUP: i8 = 32;
+const GROUP_RESOURCE_TYPE: i8 = 32;
 
 /// The user who last changed the dead-letter configs of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl DeadLetterAuthor {
     /// cluster without an authorizer, or by Apache Kafka.
     #[must_use]
     pub fn for_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
-        let (_, stored) = image.configs(GROUP, group).find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
+        let (_, stored) = image.configs(GROUP_RESOURCE_TYPE, group).find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
         let (principal, host) = stored.rsplit_once('@')?;
         Some(DeadLetterAuthor { principal: principal.to_owned(), host: host.parse().ok()? })
     }

@@ -43,7 +43,7 @@ impl Controller {
             let topics = directory.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     let index = partition.partition_index;
-                    let error_code = match self.assigned(node, topic.topic_id, index, directory.id) {
+                    let error_code = match self.directory_assignment_record(node, topic.topic_id, index, directory.id) {
                         Ok(record) => {
                             records.extend(record);
                             ErrorCode::None
@@ -62,7 +62,7 @@ impl Controller {
     }
 
     /// Returns the record that assigns a replica of `node` to `directory`, if one is needed.
-    fn assigned(
+    fn directory_assignment_record(
         &self,
         node: NodeId,
         topic: Uuid,

@@ -1,6 +1,6 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
-use crate::partition_change::{LeaderElectionType, PartitionChangeSpec, change};
+use crate::partition_change::{LeaderElectionType, PartitionChangeSpec, compute_partition_change};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
@@ -12,8 +12,8 @@ use types::{ApiError, ErrorCode, NodeId};
 /// The config resource types, as stored in the cluster metadata.
 const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
-const PREFERRED: i8 = 0;
-const UNCLEAN: i8 = 1;
+const PREFERRED_ELECTION: i8 = 0;
+const UNCLEAN_ELECTION: i8 = 1;
 /// Maximum number of automatic leader elections per pass.
 const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
@@ -22,8 +22,8 @@ impl Controller {
     #[must_use]
     pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> ControllerResult<ElectLeadersResponse<'static>> {
         let elect = match request.election_type {
-            PREFERRED => LeaderElectionType::Preferred,
-            UNCLEAN => LeaderElectionType::Unclean,
+            PREFERRED_ELECTION => LeaderElectionType::Preferred,
+            UNCLEAN_ELECTION => LeaderElectionType::Unclean,
             _ => return ControllerResult::response_only(unknown_type(request)),
         };
         let mut records = Vec::new();
@@ -91,7 +91,7 @@ impl Controller {
             return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
         }
         let spec = PartitionChangeSpec { elect, ..PartitionChangeSpec::default() };
-        let changed = self.repartition(topic, partition, spec, |node| self.can_lead(partition, node));
+        let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
         match changed {
             Some((_, record)) => {
                 let record = PartitionChangeRecord { partition_id: index, topic_id: topic.id(), ..record };
@@ -107,7 +107,7 @@ impl Controller {
 
     /// Returns the election type for a topic that needs a leader. `unclean.leader.election.enable` allows an
     /// out-of-sync replica to lead if no other can.
-    pub(crate) fn election(&self, topic: &TopicImage) -> LeaderElectionType {
+    pub(crate) fn election_type_for(&self, topic: &TopicImage) -> LeaderElectionType {
         let is_enabled = self.effective_topic_config(topic, "unclean.leader.election.enable");
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             LeaderElectionType::Unclean
@@ -125,9 +125,9 @@ impl Controller {
         set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
     }
 
-    /// Computes a partition change by calling [`change`]. If the eligible leader replicas feature (KIP-966) is enabled,
+    /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature (KIP-966) is enabled,
     /// the topic's `min.insync.replicas` is added to `spec` first.
-    pub(crate) fn repartition(
+    pub(crate) fn build_partition_change(
         &self,
         topic: &TopicImage,
         partition: &PartitionRegistration,
@@ -138,8 +138,8 @@ impl Controller {
             let set = self.effective_topic_config(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
-        let min_isr = (self.image.feature(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
-        change(partition, PartitionChangeSpec { min_isr, ..spec }, can_lead)
+        let min_isr = (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
+        compute_partition_change(partition, PartitionChangeSpec { min_isr, ..spec }, can_lead)
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
@@ -157,7 +157,7 @@ impl Controller {
     #[must_use]
     pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
         self.run_elections(|topic, partition| {
-            (partition.leader == NodeId::NONE && self.election(topic) == LeaderElectionType::Unclean)
+            (partition.leader == NodeId::NONE && self.election_type_for(topic) == LeaderElectionType::Unclean)
                 .then_some(LeaderElectionType::Unclean)
         })
     }

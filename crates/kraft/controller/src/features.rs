@@ -40,7 +40,7 @@ impl Controller {
             match checked.and_then(|()| self.check_cluster_supports(update, next_version)) {
                 // Write no record if the level is unchanged. Also write none for `kraft.version`, which must never be
                 // stored in a feature level record (KIP-853).
-                Ok(()) if self.image.feature(&update.feature) == update.max_version_level => {}
+                Ok(()) if self.image.feature_level(&update.feature) == update.max_version_level => {}
                 Ok(()) if update.feature == KRAFT_VERSION => {}
                 Ok(()) => records.push((level_record(update), 0)),
                 Err(error) => first_error = first_error.or(Some(error)),
@@ -58,7 +58,7 @@ impl Controller {
             records.extend(self.missing_registration_records(next_version));
             let is_raised =
                 |update: &FeatureUpdateKey<'_>| update.feature == ELIGIBLE_REPLICAS && update.max_version_level > 0;
-            if self.image.feature(ELIGIBLE_REPLICAS) == 0 && request.feature_updates.iter().any(is_raised) {
+            if self.image.feature_level(ELIGIBLE_REPLICAS) == 0 && request.feature_updates.iter().any(is_raised) {
                 records.extend(self.cluster_min_isr_records());
             }
         }
@@ -88,7 +88,7 @@ impl Controller {
             (_, other) => return invalid(format!("The controller does not support the given upgrade type {other}.")),
         };
         let level = update.max_version_level;
-        let now = self.image.feature(name);
+        let now = self.image.feature_level(name);
         if name == KRAFT_VERSION && level == kraft_version {
             return Ok(());
         }

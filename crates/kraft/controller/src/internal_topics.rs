@@ -63,7 +63,7 @@ impl InternalTopic {
 
     /// Completes the configs of a new internal topic. Adds each required config that is missing, then validates all of
     /// the configs.
-    pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), ApiError> {
+    pub(crate) fn add_required_configs(&self, configs: &mut Configs) -> Result<(), ApiError> {
         for (key, value) in self.required {
             configs.entry((*key).to_owned()).or_insert_with(|| (*value).to_owned());
         }

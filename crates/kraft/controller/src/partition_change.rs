@@ -56,7 +56,7 @@ pub(crate) struct PartitionChangeSpec {
 
 /// Applies a requested change. Returns the new partition state and the change record (without topic ID and partition
 /// index), or `None` if nothing changes. `can_lead` returns whether a replica's broker and log directory are online.
-pub(crate) fn change(
+pub(crate) fn compute_partition_change(
     partition: &PartitionRegistration,
     spec: PartitionChangeSpec,
     can_lead: impl Fn(NodeId) -> bool,
@@ -206,7 +206,7 @@ fn change_record(
 
 #[cfg(test)]
 mod tests {
-    use super::{LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, change};
+    use super::{LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, compute_partition_change};
     use metadata::PartitionRegistration;
     use types::{LeaderEpoch, NodeId, Uuid};
 
@@ -234,23 +234,23 @@ mod tests {
     fn leader_epoch_is_bumped_by_leader_change_but_not_by_isr_shrink() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
         let spec = |node| PartitionChangeSpec { offline: nodes(&[node]), ..PartitionChangeSpec::default() };
-        let (next, record) = change(&before, spec(2), |node| node != NodeId(2)).unwrap();
+        let (next, record) = compute_partition_change(&before, spec(2), |node| node != NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader), (Some(vec![1, 3]), -2));
         assert_eq!((next.leader_epoch, next.partition_epoch), (LeaderEpoch(4), 8));
-        let (next, record) = change(&before, spec(1), |node| node != NodeId(1)).unwrap();
+        let (next, record) = compute_partition_change(&before, spec(1), |node| node != NodeId(1)).unwrap();
         assert_eq!(record.leader, 3, "the leader should be the first eligible replica, not the first ISR member");
         assert_eq!(next.leader_epoch, LeaderEpoch(5));
-        assert_eq!(change(&before, PartitionChangeSpec::default(), |_| true), None);
+        assert_eq!(compute_partition_change(&before, PartitionChangeSpec::default(), |_| true), None);
     }
 
     #[test]
     fn last_isr_member_stays_in_isr_when_it_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
         let spec = || PartitionChangeSpec { offline: nodes(&[1]), ..PartitionChangeSpec::default() };
-        let (next, record) = change(&before, spec(), |node| node == NodeId(2)).unwrap();
+        let (next, record) = compute_partition_change(&before, spec(), |node| node == NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader, next.leader), (None, -1, NodeId::NONE));
         let unclean = PartitionChangeSpec { elect: LeaderElectionType::Unclean, ..spec() };
-        let (next, record) = change(&before, unclean, |node| node == NodeId(2)).unwrap();
+        let (next, record) = compute_partition_change(&before, unclean, |node| node == NodeId(2)).unwrap();
         assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
     }
 
@@ -259,35 +259,39 @@ mod tests {
     fn replicas_with_all_committed_records_stay_eligible_leader_replicas() {
         let offline =
             |node| PartitionChangeSpec { offline: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
-        let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| node.0 < 3).unwrap();
+        let (two, record) =
+            compute_partition_change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| node.0 < 3).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1, 2]), None));
-        let (one, record) = change(&two, offline(2), |node| node.0 < 2).unwrap();
+        let (one, record) = compute_partition_change(&two, offline(2), |node| node.0 < 2).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1]), Some(vec![2])));
-        let (none, record) = change(&one, offline(1), |_| false).unwrap();
+        let (none, record) = compute_partition_change(&one, offline(1), |_| false).unwrap();
         assert_eq!((record.isr, record.leader, record.last_known_elr), (Some(vec![]), -1, Some(vec![1])));
         assert_eq!((&none.elr, &none.isr), (&nodes(&[1, 2]), &vec![]));
 
         let back = || PartitionChangeSpec { min_isr: Some(2), ..PartitionChangeSpec::default() };
         assert_eq!(
-            change(&none, back(), |node| node == NodeId(3)),
+            compute_partition_change(&none, back(), |node| node == NodeId(3)),
             None,
             "a replica that left the ISR before it fell below the minimum should not lead"
         );
-        let (led, record) = change(&none, back(), |node| node == NodeId(2)).unwrap();
+        let (led, record) = compute_partition_change(&none, back(), |node| node == NodeId(2)).unwrap();
         assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
         assert_eq!(record.leader_recovery_state, -1, "the election should be clean");
 
         // After all eligible leader replicas have had an unclean shutdown, only the last known leader may be elected,
         // and the election is marked as unclean.
         let lossy = |node| PartitionChangeSpec { unclean_shutdown: nodes(&[node]), ..back() };
-        let (none, _) = change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
-        let (none, _) = change(&none, lossy(1), |_| false).unwrap();
-        assert_eq!(change(&none, back(), |node| node == NodeId(2)), None);
-        let (led, _) = change(&none, back(), |node| node == NodeId(1)).unwrap();
+        let (none, _) = compute_partition_change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
+        let (none, _) = compute_partition_change(&none, lossy(1), |_| false).unwrap();
+        assert_eq!(compute_partition_change(&none, back(), |node| node == NodeId(2)), None);
+        let (led, _) = compute_partition_change(&none, back(), |node| node == NodeId(1)).unwrap();
         assert_eq!((led.leader, led.isr.clone(), led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
-        let (_, record) =
-            change(&led, PartitionChangeSpec { isr: Some(nodes(&[1, 2])), ..PartitionChangeSpec::default() }, |_| true)
-                .unwrap();
+        let (_, record) = compute_partition_change(
+            &led,
+            PartitionChangeSpec { isr: Some(nodes(&[1, 2])), ..PartitionChangeSpec::default() },
+            |_| true,
+        )
+        .unwrap();
         assert_eq!(record.leader_recovery_state, 0);
     }
 
@@ -295,8 +299,8 @@ mod tests {
     fn preferred_leader_is_elected_when_available() {
         let before = partition(&[3, 1], &[1, 3], 1);
         let spec = || PartitionChangeSpec { elect: LeaderElectionType::Preferred, ..PartitionChangeSpec::default() };
-        assert_eq!(change(&before, spec(), |_| true).unwrap().1.leader, 3);
-        assert_eq!(change(&before, spec(), |node| node != NodeId(3)), None);
+        assert_eq!(compute_partition_change(&before, spec(), |_| true).unwrap().1.leader, 3);
+        assert_eq!(compute_partition_change(&before, spec(), |node| node != NodeId(3)), None);
     }
 
     /// As observed in Kafka, the reassignment completes in the same change that brings all replicas into the ISR. The
@@ -306,12 +310,17 @@ mod tests {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);
         let all = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
         let replicas = Some(ReassignmentReplicas { all, adding: nodes(&[4]), removing: nodes(&[2]) });
-        let (moving, record) =
-            change(&before, PartitionChangeSpec { replicas, ..PartitionChangeSpec::default() }, |_| true).unwrap();
+        let (moving, record) = compute_partition_change(
+            &before,
+            PartitionChangeSpec { replicas, ..PartitionChangeSpec::default() },
+            |_| true,
+        )
+        .unwrap();
         assert_eq!((record.replicas, record.leader), (Some(vec![4, 1, 3, 2]), -2));
         let isr = Some(nodes(&[1, 2, 3, 4]));
         let (next, record) =
-            change(&moving, PartitionChangeSpec { isr, ..PartitionChangeSpec::default() }, |_| true).unwrap();
+            compute_partition_change(&moving, PartitionChangeSpec { isr, ..PartitionChangeSpec::default() }, |_| true)
+                .unwrap();
         assert_eq!((next.replicas, next.isr), (nodes(&[4, 1, 3]), nodes(&[1, 3, 4])));
         assert_eq!((next.directories.len(), next.adding.len(), next.removing.len()), (3, 0, 0));
         assert_eq!((record.leader, next.leader_epoch), (1, LeaderEpoch(5)));

@@ -26,7 +26,7 @@ pub(crate) fn assign_replicas(
     let ring = interleave_by_rack(usable);
     let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_inactive).collect();
     let start = rng.below(leaders.len() as u64) as usize;
-    let layouts: Vec<Vec<NodeId>> = leaders.iter().map(|leader| replicas(&ring, *leader, factor)).collect();
+    let layouts: Vec<Vec<NodeId>> = leaders.iter().map(|leader| choose_replicas(&ring, *leader, factor)).collect();
     layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
 }
 
@@ -43,7 +43,7 @@ fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
 
 /// Chooses the replicas of one partition from `ring`, the circular list of brokers. The broker at index `leader` comes
 /// first. Each follower is the next broker in the ring whose rack has the fewest replicas so far.
-fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
+fn choose_replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
     let mut next = || {

@@ -67,7 +67,9 @@ impl Controller {
             Some(target) => self.start_reassignment(partition, &self.check_replicas(target)?, may_change_factor)?,
             None => cancel_reassignment(partition)?,
         };
-        if let Some((_, record)) = self.repartition(topic, partition, spec, |node| self.can_lead(partition, node)) {
+        if let Some((_, record)) =
+            self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node))
+        {
             let record =
                 PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
             records.push((record.into(), self.version().partition_version()));

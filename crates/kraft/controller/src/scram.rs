@@ -74,7 +74,7 @@ impl Controller {
     }
 
     fn delete_credential(&self, deletion: &ScramCredentialDeletion<'_>) -> Result<VersionedRecord, ApiError> {
-        check(&deletion.name, deletion.mechanism)?;
+        check_user_and_mechanism(&deletion.name, deletion.mechanism)?;
         if self.image.scram_credential(deletion.mechanism, &deletion.name).is_none() {
             let reason = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::ResourceNotFound, reason));
@@ -89,7 +89,7 @@ impl Controller {
 }
 
 fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedRecord, ApiError> {
-    let hash = check(&upsertion.name, upsertion.mechanism)?;
+    let hash = check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |reason: &'static str| ApiError::new(ErrorCode::UnacceptableCredential, reason);
     if upsertion.iterations < ITERATIONS_MIN {
         return Err(unacceptable("Too few iterations"));
@@ -102,7 +102,7 @@ fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedR
     Ok(scram_record(&upsertion.name, hash, credential))
 }
 
-fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
+fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }

@@ -21,7 +21,7 @@ const TOKENS_MAX: usize = 10_000;
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
 
 /// The only principal type that can authenticate.
-const USER: &str = "User";
+const USER_PRINCIPAL_TYPE: &str = "User";
 /// First version in which the response includes the token's requester.
 const REQUESTER_MIN_VERSION: i16 = 3;
 
@@ -44,7 +44,8 @@ impl Controller {
         request: &CreateDelegationTokenRequest<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> ControllerResult<CreateDelegationTokenResponse<'static>> {
-        let requester = Principal::parse(ctx.principal).unwrap_or(Principal { principal_type: USER, name: "" });
+        let requester =
+            Principal::parse(ctx.principal).unwrap_or(Principal { principal_type: USER_PRINCIPAL_TYPE, name: "" });
         let owner = owner(request).unwrap_or(requester);
         let reported_requester = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
         let response = CreateDelegationTokenResponse {
@@ -89,9 +90,9 @@ impl Controller {
         // `Group:admin` authenticates as `User:admin`. The names below are rejected because they would be mistaken for
         // the wildcard or anonymous principal (S37 in `docs/internals/attacks.md`).
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
-        if owner.principal_type != USER
+        if owner.principal_type != USER_PRINCIPAL_TYPE
             || is_special_user
-            || request.renewers.iter().any(|one| one.principal_type != USER)
+            || request.renewers.iter().any(|one| one.principal_type != USER_PRINCIPAL_TYPE)
         {
             return Err(ErrorCode::InvalidPrincipalType);
         }

@@ -22,7 +22,7 @@ use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 /// Maximum number of partitions that one request may create, so that its records fit in one batch of the metadata log.
 const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The topic of the metadata log itself.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -95,7 +95,7 @@ impl Controller {
             configs.insert(config.name.to_string(), value.to_string());
         }
         let internal = InternalTopic::by_name(&topic.name);
-        internal.map_or(Ok(()), |internal| internal.complete(&mut configs))?;
+        internal.map_or(Ok(()), |internal| internal.add_required_configs(&mut configs))?;
         let checked = validate_topic(&configs).and_then(|()| self.check_tiered_storage(&BTreeMap::new(), &configs));
         checked.map_err(|reason| ApiError::new(ErrorCode::InvalidConfig, reason))?;
         let assignments = if topic.assignments.is_empty() {
@@ -219,7 +219,7 @@ impl Controller {
             records.push((TopicRecord { name: name.clone(), topic_id, ..TopicRecord::default() }.into(), 0));
             records.extend(plan.configs.iter().map(|(key, value)| {
                 let record = ConfigRecord {
-                    resource_type: TOPIC,
+                    resource_type: TOPIC_RESOURCE_TYPE,
                     resource_name: name.clone(),
                     name: Cow::Owned(key.clone()),
                     value: Some(Cow::Owned(value.clone())),
@@ -229,7 +229,8 @@ impl Controller {
             }));
             // A topic restored from a backup contains batches with the original topic's leader epochs, so its
             // partitions start at the leader epoch given in the restore config instead of 0.
-            let origin = plan.configs.get(RestoreSource::CONFIG).and_then(|text| text.parse::<RestoreSource>().ok());
+            let origin =
+                plan.configs.get(RestoreSource::CONFIG_NAME).and_then(|text| text.parse::<RestoreSource>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
             let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
             records.extend(plan.assignments.iter().zip(0..).map(new));
@@ -240,7 +241,7 @@ impl Controller {
             error_message: None,
             num_partitions: i32::try_from(plan.assignments.len()).unwrap_or(i32::MAX),
             replication_factor: plan.assignments.first().map_or(-1, |replicas| replicas.len() as i16),
-            configs: Some(self.described(&plan.configs)),
+            configs: Some(self.describe_topic_configs(&plan.configs)),
             ..CreatableTopicResult::default()
         }
     }
@@ -281,7 +282,7 @@ impl Controller {
         }
     }
 
-    fn described(&self, overrides: &BTreeMap<String, String>) -> Vec<CreatableTopicConfigs<'static>> {
+    fn describe_topic_configs(&self, overrides: &BTreeMap<String, String>) -> Vec<CreatableTopicConfigs<'static>> {
         let set = |name: &str| {
             self.image.configs(4, name).map(|(k, v)| (k.to_owned(), v.to_owned())).collect::<BTreeMap<_, _>>()
         };

@@ -169,14 +169,14 @@ impl MetadataImage {
 
     /// Returns a feature's finalized level, or 0 if it has none.
     #[must_use]
-    pub fn feature(&self, name: &str) -> i16 {
+    pub fn feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
 
     /// Returns the `metadata.version`, or `None` before the bootstrap records are applied.
     #[must_use]
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
-        MetadataVersion::from_level(self.feature(METADATA_VERSION))
+        MetadataVersion::from_level(self.feature_level(METADATA_VERSION))
     }
 
     /// Returns all brokers, sorted by ID.
@@ -354,7 +354,7 @@ impl MetadataImage {
             }
             MetadataRecord::Partition(r) => {
                 changes.topics.insert(r.topic_id);
-                self.topics.set_partition(r.topic_id, r.partition_id, registration(r));
+                self.topics.set_partition(r.topic_id, r.partition_id, partition_from_record(r));
             }
             MetadataRecord::PartitionChange(r) => self.change_partition(r, changes),
             MetadataRecord::RemoveTopic(r) => {
@@ -496,7 +496,7 @@ impl MetadataImage {
     }
 }
 
-fn registration(r: &PartitionRecord) -> PartitionRegistration {
+fn partition_from_record(r: &PartitionRecord) -> PartitionRegistration {
     let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     PartitionRegistration {
         replicas: nodes(&r.replicas),

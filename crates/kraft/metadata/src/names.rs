@@ -4,7 +4,7 @@
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
 
 /// Topics that only brokers write to.
-const INTERNAL: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const INTERNAL_TOPIC_NAMES: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// Validates a topic name.
 ///
@@ -43,7 +43,7 @@ pub fn has_collision(a: &str, b: &str) -> bool {
 /// Returns whether the topic is internal, meaning that only brokers write to it.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
-    INTERNAL.contains(&name)
+    INTERNAL_TOPIC_NAMES.contains(&name)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl LoadedMetadata {
         // controllers that have been removed.
         let is_known = |node: NodeId| match is_static {
             true => self.last_static_voters.contains(&node),
-            false => node == self.node || !self.quorum.is_sole_voter() || self.has_registered(node),
+            false => node == self.node || !self.quorum.is_sole_voter() || self.has_registration_of(node),
         };
         let named = config.quorum_voters.iter().map(|voter| voter.node_id);
         let new: Vec<i32> = named.filter(|node| !is_known(NodeId(*node))).collect();
@@ -55,11 +55,12 @@ impl LoadedMetadata {
         .into())
     }
 
-    fn has_registered(&self, node: NodeId) -> bool {
+    fn has_registration_of(&self, node: NodeId) -> bool {
         let is_registration = |record: &MetadataRecord<'_>| match record {
             MetadataRecord::RegisterController(one) => one.controller_id == node.0,
             _ => false,
         };
-        self.image.controller(node).is_some() || self.uncommitted.iter().any(|(_, record)| is_registration(record))
+        self.image.controller(node).is_some()
+            || self.uncommitted_records.iter().any(|(_, record)| is_registration(record))
     }
 }

@@ -2,7 +2,7 @@
 //! controller is local or remote.
 
 use crate::state_lock::StateGuard;
-use crate::{Inner, MetadataQuorum};
+use crate::{LockedQuorumState, MetadataQuorum};
 use controller::{
     ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult, UNLIMITED_QUOTA,
     VersionedRecord,
@@ -37,7 +37,7 @@ pub struct RequestCaller<'a> {
 }
 
 /// The caller for a node's own requests.
-const NODE: RequestCaller<'static> = RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
+const NODE_CALLER: RequestCaller<'static> = RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug)]
@@ -53,11 +53,11 @@ pub struct PendingResponse {
 #[derive(Clone, Debug)]
 pub struct ControllerConnections {
     /// The connection for broker heartbeats, which must not wait behind other requests.
-    pub heartbeats: Arc<dyn PeerTransport>,
+    pub heartbeat_transport: Arc<dyn PeerTransport>,
     /// The connection for the node's own requests other than heartbeats.
     pub internal: Arc<dyn PeerTransport>,
     /// The connection for client requests that this node forwards to the controller.
-    pub forwarded: Arc<dyn PeerTransport>,
+    pub forwarding_transport: Arc<dyn PeerTransport>,
 }
 
 /// A client of the active controller, whether local or remote.
@@ -102,7 +102,7 @@ impl ControllerClient {
     {
         if self.is_local() {
             let (reply, decided) = self.submit_local(version, request).await?;
-            self.committed(decided).await?;
+            self.wait_for_commit(decided).await?;
             return Ok(reply);
         }
         self.send(&self.connections.internal, version, request, timeout).await
@@ -119,7 +119,7 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         if !self.is_local() {
-            return self.send(&self.connections.heartbeats, version, request, timeout).await;
+            return self.send(&self.connections.heartbeat_transport, version, request, timeout).await;
         }
         match self.receive_heartbeat(request) {
             Some(response) => Ok(response),
@@ -134,7 +134,7 @@ impl ControllerClient {
         let status = self.quorum.status.load();
         let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
         for address in others.filter_map(|voter| voter.address.as_ref()) {
-            self.connections.heartbeats.send(address, outbound.clone(), Box::new(|_| {}));
+            self.connections.heartbeat_transport.send(address, outbound.clone(), Box::new(|_| {}));
         }
     }
 
@@ -149,7 +149,7 @@ impl ControllerClient {
         let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
         // Record the heartbeat unless the local controller is about to handle the request and record the heartbeat
         // itself.
-        if response.is_some() || !self.is_local() || self.quorum.is_busy() {
+        if response.is_some() || !self.is_local() || self.quorum.is_lock_held() {
             self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
         }
         response
@@ -165,7 +165,7 @@ impl ControllerClient {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response<'static>, ApiError> {
-        self.send(&self.connections.forwarded, version, request, timeout).await
+        self.send(&self.connections.forwarding_transport, version, request, timeout).await
     }
 
     async fn send<R: Request + Encode>(
@@ -212,7 +212,7 @@ impl ControllerClient {
     }
 
     /// Submits a request of the given `version` to the local controller. The response must not be sent until
-    /// [`ControllerClient::committed`] returns.
+    /// [`ControllerClient::wait_for_commit`] returns.
     ///
     /// # Errors
     /// Returns an error if the controller rejects the whole request or is not active, or if the metadata log has
@@ -223,7 +223,7 @@ impl ControllerClient {
         request: &R,
     ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
         let inner = self.quorum.lock_active_controller().await?;
-        self.submit(inner, NODE, version, request, |_, _| ())
+        self.submit(inner, NODE_CALLER, version, request, |_, _| ())
     }
 
     /// Like [`ControllerClient::submit_local`], on behalf of a client. `see` receives the resulting records and the
@@ -244,7 +244,7 @@ impl ControllerClient {
 
     fn submit<R: ControllerRequest>(
         &self,
-        inner: StateGuard<'_, Inner>,
+        inner: StateGuard<'_, LockedQuorumState>,
         by: RequestCaller<'_>,
         version: i16,
         request: &R,
@@ -271,8 +271,9 @@ impl ControllerClient {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
-        self.quorum
-            .submit_and_sync(|controller, log_end| self.handle_request(controller, log_end, version, NODE, request))
+        self.quorum.submit_and_sync(|controller, log_end| {
+            self.handle_request(controller, log_end, version, NODE_CALLER, request)
+        })
     }
 
     /// Like [`ControllerClient::submit_and_sync`], but does not sync the metadata log. The records become durable when
@@ -285,7 +286,8 @@ impl ControllerClient {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, ApiError> {
-        let decide = |controller: &mut _, log_end| self.handle_request(controller, log_end, version, NODE, request);
+        let decide =
+            |controller: &mut _, log_end| self.handle_request(controller, log_end, version, NODE_CALLER, request);
         self.quorum.run_controller(&mut self.quorum.inner.lock(), decide)
     }
 
@@ -315,8 +317,8 @@ impl ControllerClient {
     ///
     /// # Errors
     /// Returns an error if the metadata log fails first or another controller takes over.
-    pub async fn committed(&self, decided: PendingResponse) -> Result<(), ApiError> {
-        self.quorum.committed(decided.commit_position).await
+    pub async fn wait_for_commit(&self, decided: PendingResponse) -> Result<(), ApiError> {
+        self.quorum.wait_for_commit(decided.commit_position).await
     }
 }
 

@@ -3,7 +3,7 @@
 //! Requests and responses from other nodes are queued for the quorum's own thread, because a vote must be synced to
 //! disk before it is sent and network event loops must not block on that.
 
-use super::{Entry, Inner, MetadataQuorum};
+use super::{Entry, LockedQuorumState, MetadataQuorum};
 use crate::publisher::CommittedEntries;
 use crate::wire;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
@@ -54,7 +54,7 @@ struct State {
     events: VecDeque<Event>,
     /// Whether the controller has appended records that are not written yet.
     has_deferred_writes: bool,
-    closing: bool,
+    is_closing: bool,
 }
 
 impl EventQueue {
@@ -80,7 +80,7 @@ impl MetadataQuorum {
         loop {
             let next = self.process_events();
             let mut state = self.event_queue.state.lock();
-            if state.closing {
+            if state.is_closing {
                 return;
             }
             if !std::mem::take(&mut state.has_deferred_writes) && state.events.is_empty() {
@@ -97,7 +97,7 @@ impl MetadataQuorum {
 
     /// Makes [`MetadataQuorum::run_event_loop`] return.
     pub fn stop_event_loop(&self) {
-        self.event_queue.state.lock().closing = true;
+        self.event_queue.state.lock().is_closing = true;
         self.event_queue.wakeup.notify_one();
     }
 
@@ -138,7 +138,7 @@ impl MetadataQuorum {
         }
     }
 
-    fn handle_event(&self, inner: &mut Inner, event: Event) -> Result<(), DiskError> {
+    fn handle_event(&self, inner: &mut LockedQuorumState, event: Event) -> Result<(), DiskError> {
         match event {
             Event::Input(input) => self.step(inner, input),
             Event::LeaderDiscovered { node, address } => {
@@ -160,7 +160,7 @@ impl MetadataQuorum {
     }
 
     /// Steps the Raft core and executes its outputs. Activates the controller if this node has won an election.
-    pub(crate) fn step(&self, inner: &mut Inner, input: RaftInput) -> Result<(), DiskError> {
+    pub(crate) fn step(&self, inner: &mut LockedQuorumState, input: RaftInput) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
         let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall());
         let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
@@ -178,14 +178,14 @@ impl MetadataQuorum {
             self.activate_controller(inner)?;
         }
         if inner.quorum.is_caught_up() {
-            self.publisher.open();
+            self.publisher.enable_publishing();
         }
         Ok(())
     }
 
     /// Activates this node's controller. The controller starts from the entire log, including uncommitted records, and
     /// completes any work that the previous controller left unfinished.
-    fn activate_controller(&self, inner: &mut Inner) -> Result<(), DiskError> {
+    fn activate_controller(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         let epoch = inner.quorum.epoch();
         inner.controller.load(self.publisher.latest_image());
         for entry in &inner.pending {
@@ -196,12 +196,12 @@ impl MetadataQuorum {
             tracing::info!(%epoch, "this node is now the active controller");
         }
         let records = inner.controller.activation_records(&inner.bootstrap);
-        let frames = super::encode(&records).map_err(|reason| self.read_error(reason))?;
+        let frames = super::encode_records(&records).map_err(|reason| self.read_error(reason))?;
         self.append(inner, &records, &frames);
         self.write_deferred(inner)
     }
 
-    pub(crate) fn execute_outputs(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
+    pub(crate) fn execute_outputs(&self, inner: &mut LockedQuorumState, out: Vec<Output>) -> Result<(), DiskError> {
         inner.nodes.update_voters(inner.quorum.voter_history().latest());
         assert!(inner.deferred_outputs.is_empty(), "deferred outputs must be executed before the Raft state changes");
         let mut out = out.into_iter().peekable();
@@ -210,27 +210,27 @@ impl MetadataQuorum {
                 // When two writes of the election state are consecutive, skip the first, because no message that
                 // depends on it is sent in between. This happens when a sole voter goes directly from candidate to
                 // leader.
-                Output::Persist(_) if matches!(out.peek(), Some(Output::Persist(_))) => {}
-                Output::Persist(state) => {
+                Output::PersistElectionState(_) if matches!(out.peek(), Some(Output::PersistElectionState(_))) => {}
+                Output::PersistElectionState(state) => {
                     let path = self.dir.join("quorum-state");
                     let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
                     let layout = if is_dynamic { QuorumStateVersion::Dynamic } else { QuorumStateVersion::Static };
                     let text = state.to_json(layout);
                     self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))?;
                 }
-                Output::Append(bytes) => self.write(inner, &bytes)?,
+                Output::Append(bytes) => self.append_batches(inner, &bytes)?,
                 Output::Truncate(end) => {
                     tracing::info!(%end, "truncating uncommitted records from the metadata log");
                     inner.pending.retain(|entry| entry.provenance.offset < end);
                     inner.log.truncate_to(end).map_err(|error| self.to_disk_error(error))?;
                     inner.log.sync_after_truncation()?;
-                    self.event_queue.push(Event::Input(RaftInput::Durable(inner.log.log_end())));
+                    self.event_queue.push(Event::Input(RaftInput::LogDurableUpTo(inner.log.log_end())));
                 }
                 Output::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 Output::SendRequest { to, request } => self.send_request(inner, to, request),
                 Output::Respond { request, response } => respond(inner, request, response),
                 Output::RespondWithRecords { request, start_offset, mut response } => {
-                    response.records = self.read(inner, start_offset)?;
+                    response.records = self.read_batches(inner, start_offset)?;
                     respond(inner, request, Response::Fetch(response));
                 }
                 Output::Load { from: start_offset, snapshot } => {
@@ -256,7 +256,7 @@ impl MetadataQuorum {
     }
 
     /// Appends batches to the log. Only followers decode them; a leader already has its own records.
-    fn write(&self, inner: &mut Inner, bytes: &[u8]) -> Result<(), DiskError> {
+    fn append_batches(&self, inner: &mut LockedQuorumState, bytes: &[u8]) -> Result<(), DiskError> {
         let now = self.deps.clock.wall();
         inner.bytes_since_snapshot += bytes.len() as u64;
         inner.has_unsynced_records = true;
@@ -265,14 +265,14 @@ impl MetadataQuorum {
             other => panic!("{}: failed to append a Raft batch: {other}", self.dir.display()),
         })?;
         if !inner.quorum.is_leader() {
-            let entries = entries(bytes).map_err(|reason| self.read_error(reason))?;
+            let entries = decode_entries(bytes).map_err(|reason| self.read_error(reason))?;
             inner.pending.extend(entries);
         }
         Ok(())
     }
 
     /// Reads complete batches starting at `from`.
-    fn read(&self, inner: &mut Inner, from: Offset) -> Result<Vec<u8>, DiskError> {
+    fn read_batches(&self, inner: &mut LockedQuorumState, from: Offset) -> Result<Vec<u8>, DiskError> {
         let end = inner.quorum.log_end().min(inner.log.log_end());
         let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
             partition_log::ReadError::Disk(error) => error,
@@ -284,7 +284,7 @@ impl MetadataQuorum {
         Ok(bytes)
     }
 
-    fn send_request(&self, inner: &Inner, to: NodeId, request: Request) {
+    fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
         let is_voter_change = matches!(request, Request::ChangeVoters(_));
         let Some(address) = inner.nodes.address(to) else {
             return self.event_queue.push(Event::Input(RaftInput::RequestFailed(to)));
@@ -298,7 +298,7 @@ impl MetadataQuorum {
                 Ok(Some(code)) => me.peer_failures.record_rejection(to, &target, code, &me.cluster_id),
                 Err(error) => me.peer_failures.record_unreachable(to, &target, error),
             }
-            let input = match outcome.map(|body| kind.read(&body)) {
+            let input = match outcome.map(|body| kind.decode_response(&body)) {
                 Ok(Some((response, leader))) => {
                     if let Some((node, address)) = leader {
                         me.event_queue.push(Event::LeaderDiscovered { node, address });
@@ -313,11 +313,11 @@ impl MetadataQuorum {
             };
             me.event_queue.push(Event::Input(input));
         };
-        let transport = if is_voter_change { &self.deps.voter_change_peers } else { &self.deps.peers };
+        let transport = if is_voter_change { &self.deps.voter_change_transport } else { &self.deps.peer_transport };
         transport.send(&address, outbound, Box::new(on_response));
     }
 
-    fn fetch_snapshot_chunk(&self, inner: &Inner, from: NodeId, snapshot: SnapshotId) {
+    fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId) {
         let none = || Event::SnapshotChunk { from, snapshot, chunk: None };
         let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
         let outbound =
@@ -325,16 +325,16 @@ impl MetadataQuorum {
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
-            let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::read(&body));
+            let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::from_response_body(&body));
             me.event_queue.push(Event::SnapshotChunk { from, snapshot, chunk });
         };
-        self.deps.peers.send(&address, outbound, Box::new(on_response));
+        self.deps.peer_transport.send(&address, outbound, Box::new(on_response));
     }
 
     /// Appends a snapshot chunk. After the last chunk, installs the snapshot as this node's state.
     fn append_snapshot_chunk(
         &self,
-        inner: &mut Inner,
+        inner: &mut LockedQuorumState,
         from: NodeId,
         snapshot: SnapshotId,
         part: Option<wire::SnapshotChunk>,
@@ -391,14 +391,14 @@ impl MetadataQuorum {
     }
 }
 
-fn respond(inner: &mut Inner, request: RequestId, response: Response) {
+fn respond(inner: &mut LockedQuorumState, request: RequestId, response: Response) {
     if let Some(respond) = inner.pending_responses.remove(&request) {
         respond(response);
     }
 }
 
 /// Decodes the metadata records in batches fetched from the leader.
-fn entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+fn decode_entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     let mut scratch = Vec::new();
     for batch in Batches::new(bytes) {

@@ -48,7 +48,7 @@ fn epoch_mismatch_error(requested: i32, now: LeaderEpoch) -> ErrorCode {
 }
 
 /// Returns the leader's ID, or -1 if there is none.
-fn id(leader: Option<NodeId>) -> i32 {
+fn leader_id_or_unknown(leader: Option<NodeId>) -> i32 {
     leader.unwrap_or(NodeId::NONE).0
 }
 
@@ -74,7 +74,7 @@ impl MetadataQuorum {
     }
 
     /// Handles a Vote request.
-    pub fn vote(&self, request: &VoteRequest<'_>) -> ResponseFuture<VoteResponse<'static>> {
+    pub fn handle_vote(&self, request: &VoteRequest<'_>) -> ResponseFuture<VoteResponse<'static>> {
         let reject =
             |code: ErrorCode| ready_response(VoteResponse { error_code: code.code(), ..VoteResponse::default() });
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
@@ -118,7 +118,12 @@ impl MetadataQuorum {
             match response.await {
                 Ok(Response::Vote(vote_response)) => {
                     let code = epoch_mismatch_error(vote.epoch.0, vote_response.epoch);
-                    make_response(code, id(vote_response.leader), vote_response.epoch, vote_response.granted)
+                    make_response(
+                        code,
+                        leader_id_or_unknown(vote_response.leader),
+                        vote_response.epoch,
+                        vote_response.granted,
+                    )
                 }
                 _ => make_response(ErrorCode::BrokerNotAvailable, -1, vote.epoch, false),
             }
@@ -126,7 +131,7 @@ impl MetadataQuorum {
     }
 
     /// Handles a BeginQuorumEpoch request.
-    pub fn begin_quorum_epoch(
+    pub fn handle_begin_quorum_epoch(
         &self,
         request: &BeginQuorumEpochRequest<'_>,
     ) -> ResponseFuture<BeginQuorumEpochResponse<'static>> {
@@ -168,7 +173,7 @@ impl MetadataQuorum {
         Box::pin(async move {
             match response.await {
                 Ok(Response::Epoch(now)) => {
-                    make_response(epoch_mismatch_error(epoch.0, now.epoch), id(now.leader), now.epoch)
+                    make_response(epoch_mismatch_error(epoch.0, now.epoch), leader_id_or_unknown(now.leader), now.epoch)
                 }
                 _ => make_response(ErrorCode::BrokerNotAvailable, -1, epoch),
             }
@@ -198,7 +203,9 @@ impl MetadataQuorum {
         let response = self.enqueue_request(leader, request);
         Box::pin(async move {
             let (code, leader, now) = match response.await {
-                Ok(Response::Epoch(now)) => (epoch_mismatch_error(epoch.0, now.epoch), id(now.leader), now.epoch),
+                Ok(Response::Epoch(now)) => {
+                    (epoch_mismatch_error(epoch.0, now.epoch), leader_id_or_unknown(now.leader), now.epoch)
+                }
                 _ => (ErrorCode::BrokerNotAvailable, -1, epoch),
             };
             let partition = ended::PartitionData {
@@ -217,7 +224,7 @@ impl MetadataQuorum {
     }
 
     /// Handles a Fetch request for the metadata log. `uses_ids` is true if the request identifies topics by ID.
-    pub fn fetch(&self, request: &FetchRequest<'_>, uses_ids: bool) -> ResponseFuture<FetchResponse<'static>> {
+    pub fn handle_fetch(&self, request: &FetchRequest<'_>, uses_ids: bool) -> ResponseFuture<FetchResponse<'static>> {
         let reject =
             |code: ErrorCode| ready_response(FetchResponse { error_code: code.code(), ..FetchResponse::default() });
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
@@ -256,7 +263,7 @@ impl MetadataQuorum {
                 last_stable_offset: -1,
                 log_start_offset: log_start.0,
                 current_leader: fetched::LeaderIdAndEpoch {
-                    leader_id: id(now.leader),
+                    leader_id: leader_id_or_unknown(now.leader),
                     leader_epoch: now.epoch.0,
                     ..fetched::LeaderIdAndEpoch::default()
                 },

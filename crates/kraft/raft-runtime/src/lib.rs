@@ -35,7 +35,7 @@ use crate::sessions::SessionEvents;
 use crate::state_lock::{StateGuard, StateLock};
 use arc_swap::ArcSwap;
 use controller::{Controller, ControllerResult, VersionedRecord};
-use log_dirs::{Commit, Committer};
+use log_dirs::{Committer, GroupCommitMember};
 use metadata::{MetadataImage, MetadataProvenance};
 use network::PeerTransport;
 use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAheadLog};
@@ -53,7 +53,7 @@ pub use controller::scram_record;
 pub use controller_client::{ControllerClient, ControllerConnections, LogDirAssigner, PendingResponse, RequestCaller};
 pub use handlers::ResponseFuture;
 pub use load::{LoadedMetadata, MetadataDirState, load};
-pub use nodes::Nodes;
+pub use nodes::NodeAddressBook;
 pub use publisher::MetadataListener;
 pub use snapshot::SnapshotPolicy;
 pub use status::{ReplicaStatus, Status};
@@ -72,7 +72,7 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 /// of the cluster, not on the request.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 
-struct Inner {
+struct LockedQuorumState {
     quorum: Quorum,
     log: Log,
     /// The controller. While this node is the leader, its state reflects the entire log, including uncommitted records.
@@ -93,7 +93,7 @@ struct Inner {
     pending_responses: BTreeMap<RequestId, ResponseCallback>,
     next_request: u64,
     /// Addresses of the other nodes, and the identifiers sent in quorum messages.
-    nodes: Nodes,
+    nodes: NodeAddressBook,
     /// The snapshot bytes fetched from the leader so far.
     snapshot_buffer: Vec<u8>,
     /// Bootstrap records, which the leader of a new cluster writes first.
@@ -110,16 +110,16 @@ pub struct QuorumDependencies {
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
-    pub peers: Arc<dyn PeerTransport>,
+    pub peer_transport: Arc<dyn PeerTransport>,
     /// Separate connections for voter changes, whose responses can be slow and must not block replication.
-    pub voter_change_peers: Arc<dyn PeerTransport>,
+    pub voter_change_transport: Arc<dyn PeerTransport>,
 }
 
 /// This node's handle to the metadata quorum.
 pub struct MetadataQuorum {
     /// Self-reference for the committer and for deferred responses.
     weak_self: Weak<MetadataQuorum>,
-    inner: StateLock<Inner>,
+    inner: StateLock<LockedQuorumState>,
     sessions: SessionEvents,
     event_queue: EventQueue,
     publisher: MetadataPublisher,
@@ -148,7 +148,7 @@ fn storage_error(error: &DiskError) -> ApiError {
 ///
 /// # Errors
 /// Returns INVALID_REQUEST if a value does not fit its record, and POLICY_VIOLATION if the records are too large.
-fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError> {
+fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError> {
     let (mut frames, mut total) = (Vec::with_capacity(records.len()), 0);
     for (record, version) in records {
         let frame = record.encode_frame(*version).map_err(|error| {
@@ -173,11 +173,11 @@ fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError> {
 impl MetadataQuorum {
     /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
     pub fn new(loaded: LoadedMetadata, deps: QuorumDependencies, subscriber: MetadataListener) -> Arc<Self> {
-        let entries = loaded.uncommitted.into_iter().map(|(provenance, record)| Entry { provenance, record });
+        let entries = loaded.uncommitted_records.into_iter().map(|(provenance, record)| Entry { provenance, record });
         let status = Status::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
         let (cluster_id, directory_id) = (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
         let listener = loaded.nodes.listener.clone();
-        let inner = Inner {
+        let inner = LockedQuorumState {
             quorum: loaded.quorum,
             log: loaded.log,
             controller: loaded.controller,
@@ -221,7 +221,7 @@ impl MetadataQuorum {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
         let end = inner.quorum.log_end();
-        self.step(&mut inner, RaftInput::Durable(end))?;
+        self.step(&mut inner, RaftInput::LogDurableUpTo(end))?;
         self.step(&mut inner, RaftInput::Tick)?;
         self.request_commit(inner);
         Ok(())
@@ -256,13 +256,13 @@ impl MetadataQuorum {
 
     /// Returns whether another thread holds the quorum lock, for example during slow disk I/O. While the lock is held,
     /// this node cannot learn of a new leader.
-    pub fn is_busy(&self) -> bool {
+    pub fn is_lock_held(&self) -> bool {
         self.inner.is_locked()
     }
 
     /// Acquires the quorum lock for a controller decision. Fails if this node is not the active controller or the log
     /// has failed.
-    async fn lock_active_controller(&self) -> Result<StateGuard<'_, Inner>, ApiError> {
+    async fn lock_active_controller(&self) -> Result<StateGuard<'_, LockedQuorumState>, ApiError> {
         self.check_active_controller(self.is_active())?;
         Ok(self.inner.lock_async().await)
     }
@@ -271,7 +271,7 @@ impl MetadataQuorum {
     /// that must be committed before it is sent.
     fn submit<R>(
         &self,
-        mut inner: StateGuard<'_, Inner>,
+        mut inner: StateGuard<'_, LockedQuorumState>,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
     ) -> Result<(R, AwaitedOffset), ApiError> {
         let reply = self.run_controller(&mut inner, decide)?;
@@ -283,7 +283,7 @@ impl MetadataQuorum {
     }
 
     /// Releases the lock, and requests the write and the commit of what was appended.
-    fn request_commit(&self, mut inner: StateGuard<'_, Inner>) {
+    fn request_commit(&self, mut inner: StateGuard<'_, LockedQuorumState>) {
         let enqueue = inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
         let has_deferred = !inner.deferred_outputs.is_empty();
         drop(inner);
@@ -291,7 +291,7 @@ impl MetadataQuorum {
             self.event_queue.wake();
         }
         if enqueue && let Some(me) = self.weak_self.upgrade() {
-            self.deps.committer.enqueue(me as Arc<dyn Commit>);
+            self.deps.committer.enqueue(me as Arc<dyn GroupCommitMember>);
         }
     }
 
@@ -333,14 +333,14 @@ impl MetadataQuorum {
 
     fn run_controller<R>(
         &self,
-        inner: &mut Inner,
+        inner: &mut LockedQuorumState,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
     ) -> Result<R, ApiError> {
         self.check_active_controller(inner.quorum.is_leader())?;
         let end = inner.quorum.log_end();
         self.sessions.apply_heartbeats(&mut inner.controller);
         let decision = decide(&mut inner.controller, end)?;
-        self.append(inner, &decision.records, &encode(&decision.records)?);
+        self.append(inner, &decision.records, &encode_records(&decision.records)?);
         Ok(decision.response)
     }
 
@@ -367,7 +367,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns an error if the log fails first or another controller takes over.
-    pub async fn committed(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
+    pub async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
         self.publisher.wait_for_commit(awaited).await
     }
 
@@ -406,7 +406,7 @@ impl MetadataQuorum {
     }
 
     /// Applies `records` to the controller and adds their encoded `frames` to the Raft log. The write is deferred.
-    fn append(&self, inner: &mut Inner, records: &[VersionedRecord], frames: &[Vec<u8>]) {
+    fn append(&self, inner: &mut LockedQuorumState, records: &[VersionedRecord], frames: &[Vec<u8>]) {
         if records.is_empty() {
             return;
         }
@@ -425,32 +425,32 @@ impl MetadataQuorum {
     ///
     /// Must be called before anything that can end leadership. Otherwise the former leader would treat its own records
     /// as fetched records and apply them twice.
-    fn write_deferred(&self, inner: &mut Inner) -> Result<(), DiskError> {
+    fn write_deferred(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         let deferred = std::mem::take(&mut inner.deferred_outputs);
         if deferred.is_empty() { Ok(()) } else { self.execute_outputs(inner, deferred) }
     }
 
     /// Synchronously makes all appended records durable.
-    fn sync(&self, inner: &mut Inner) -> Result<(), DiskError> {
+    fn sync(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
         if let Some(ticket) = inner.log.prepare_sync()? {
             let wal = Some(self.deps.wal.as_ref());
-            partition_log::commit(self.disk.as_ref(), &self.dir, wal, std::slice::from_ref(&ticket))?;
+            partition_log::commit_pending_syncs(self.disk.as_ref(), &self.dir, wal, std::slice::from_ref(&ticket))?;
             inner.has_unsynced_records = false;
             self.on_synced(inner, &ticket)?;
         }
         Ok(())
     }
 
-    fn on_synced(&self, inner: &mut Inner, ticket: &PendingLogSync) -> Result<(), DiskError> {
-        match inner.log.durable_end(ticket) {
-            Some(up_to) => self.step(inner, RaftInput::Durable(up_to)),
+    fn on_synced(&self, inner: &mut LockedQuorumState, ticket: &PendingLogSync) -> Result<(), DiskError> {
+        match inner.log.durable_end_offset(ticket) {
+            Some(up_to) => self.step(inner, RaftInput::LogDurableUpTo(up_to)),
             None => Ok(()),
         }
     }
 
     /// Passes all records below `high_watermark` to the publisher.
-    fn enqueue_committed(&self, inner: &mut Inner, high_watermark: Offset) {
+    fn enqueue_committed(&self, inner: &mut LockedQuorumState, high_watermark: Offset) {
         let committed = inner.pending.partition_point(|entry| entry.provenance.offset < high_watermark);
         let is_all = committed == inner.pending.len();
         // If every pending entry is committed, move the whole buffer. At startup the buffer can hold megabytes of
@@ -486,7 +486,7 @@ impl MetadataQuorum {
     }
 
     /// Returns the error that made the metadata log fail, if any.
-    pub fn failed(&self) -> Option<DiskError> {
+    pub fn log_failure(&self) -> Option<DiskError> {
         self.failed.get().cloned()
     }
 
@@ -515,7 +515,7 @@ impl MetadataQuorum {
     }
 }
 
-impl Commit for MetadataQuorum {
+impl GroupCommitMember for MetadataQuorum {
     fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut inner = self.inner.lock();
         self.write_deferred(&mut inner)?;
@@ -531,7 +531,7 @@ impl Commit for MetadataQuorum {
         self.request_commit(inner);
     }
 
-    fn failed(&self, _: &Committer, error: &DiskError) {
+    fn on_disk_failure(&self, _: &Committer, error: &DiskError) {
         self.mark_failed(error);
     }
 }

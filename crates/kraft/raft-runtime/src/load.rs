@@ -1,7 +1,7 @@
 //! Loads the metadata log at startup: the bootstrap records, the latest snapshot, then the log.
 
 use super::{METADATA_DIR, METADATA_TOPIC};
-use crate::nodes::Nodes;
+use crate::nodes::NodeAddressBook;
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
@@ -50,12 +50,12 @@ pub struct LoadedMetadata {
     /// The controller, which becomes active when this node is the leader.
     pub controller: Controller,
     /// Addresses of the quorum's nodes.
-    pub nodes: Nodes,
+    pub nodes: NodeAddressBook,
     /// The snapshot's image.
     pub image: MetadataImage,
     /// The records that follow the snapshot. They count as committed only once a record of the next leader's epoch is
     /// committed.
-    pub uncommitted: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
+    pub uncommitted_records: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     /// Log bytes since the last snapshot.
     pub bytes_since_snapshot: u64,
     /// Bootstrap records, written first if this node becomes the leader of a new cluster.
@@ -73,7 +73,7 @@ fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<Option<SnapshotReader>,
     SnapshotReader::read(&bytes).map(Some).map_err(|error| LogError::malformed(path, error))
 }
 
-fn frames(path: &Path, reader: &SnapshotReader) -> Result<Vec<VersionedRecord>, LogError> {
+fn decode_snapshot_records(path: &Path, reader: &SnapshotReader) -> Result<Vec<VersionedRecord>, LogError> {
     let decode = |frame: &Vec<u8>| {
         let (record, version) =
             MetadataRecord::decode_frame(frame).map_err(|error| LogError::malformed(path, error))?;
@@ -84,12 +84,12 @@ fn frames(path: &Path, reader: &SnapshotReader) -> Result<Vec<VersionedRecord>, 
 
 /// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
 /// versions use a file in the log directory.
-fn bootstrap(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogError> {
+fn read_bootstrap_records(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogError> {
     let mut found = Bootstrap::default();
     for path in [dir.join(SnapshotId::BOOTSTRAP.file_name()), root.join("bootstrap.checkpoint")] {
         if let Some(reader) = read_snapshot(disk, &path)? {
             found.voters = found.voters.or(reader.voters.clone());
-            let records = frames(&path, &reader)?;
+            let records = decode_snapshot_records(&path, &reader)?;
             if !records.is_empty() {
                 found.records = records;
             }
@@ -100,7 +100,7 @@ fn bootstrap(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogE
 
 /// Returns the latest snapshot taken from the log.
 fn newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotId, PathBuf)>, LogError> {
-    Ok(super::snapshot::ids(disk, dir)?.last().map(|id| (*id, dir.join(id.file_name()))))
+    Ok(super::snapshot::list_snapshot_ids(disk, dir)?.last().map(|id| (*id, dir.join(id.file_name()))))
 }
 
 /// The state of the metadata directory at startup.
@@ -113,7 +113,7 @@ pub struct MetadataDirState {
     /// The offset up to which the metadata log is known to be on disk.
     pub recovery_point: Offset,
     /// Whether the last shutdown was clean.
-    pub clean_shutdown: bool,
+    pub was_clean_shutdown: bool,
 }
 
 /// The newest snapshot, or an empty image.
@@ -128,7 +128,7 @@ impl Snapshot {
         let mut image = MetadataImage::default();
         let Some((id, path)) = newest_snapshot(disk, dir)? else { return Ok(Self { id: None, image, voters: None }) };
         let Some(reader) = read_snapshot(disk, &path)? else { return Ok(Self { id: None, image, voters: None }) };
-        for (record, _) in frames(&path, &reader)? {
+        for (record, _) in decode_snapshot_records(&path, &reader)? {
             image.apply(&record, &mut MetadataChanges::default());
         }
         let offset = Offset(id.end_offset.0 - 1);
@@ -157,12 +157,12 @@ pub fn load(
 ) -> Result<LoadedMetadata, LogError> {
     let dir = config.metadata_log_dir.join(METADATA_DIR);
     disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
-    let bootstrap = bootstrap(disk.as_ref(), &config.metadata_log_dir, &dir)?;
+    let bootstrap = read_bootstrap_records(disk.as_ref(), &config.metadata_log_dir, &dir)?;
     let Snapshot { id: newest, image, voters } = Snapshot::load_latest(disk.as_ref(), &dir)?;
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut log = open_log(disk, config, &dir, found, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
-    let mut settings = settings(config, found.directory_id, bootstrap.voters, &dir)?;
+    let mut settings = raft_settings(config, found.directory_id, bootstrap.voters, &dir)?;
     if settings.auto_join {
         let joined = dir.join(super::AUTO_JOINED_FILE);
         settings.auto_join = disk.read(&joined).map_err(DiskError::context("read", &joined))?.is_none();
@@ -171,7 +171,7 @@ pub fn load(
         Some(voters) => VoterHistory::new(Offset(start.0 - 1), voters),
         None => VoterHistory::new(Offset::NONE, settings.voters.clone()),
     };
-    let mut replay = LogReplay { uncommitted: Vec::new(), voters: first };
+    let mut replay = LogReplay { uncommitted_records: Vec::new(), voters: first };
     replay.run(&mut log, start, &dir)?;
     if log.read_topic_id()?.is_none() {
         log.write_topic_id(Uuid::METADATA_TOPIC)?;
@@ -181,12 +181,12 @@ pub fn load(
         std::mem::replace(&mut state.static_voters, settings.voters.voters.keys().copied().collect());
     let listeners = config.value("controller.listener.names").unwrap_or_default();
     let node = NodeId(config.node_id);
-    let nodes = Nodes {
+    let nodes = NodeAddressBook {
         cluster_id: found.cluster_id.clone(),
         node,
         directory_id: found.directory_id,
         listener: config::list_items(listeners).next().unwrap_or_default().to_uppercase(),
-        timeout: millis(config, "controller.quorum.request.timeout.ms"),
+        timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
         voters: replay.voters.latest().clone(),
         bootstrap_servers: bootstrap_servers(config),
         discovered_leaders: BTreeMap::new(),
@@ -194,7 +194,7 @@ pub fn load(
     let floor = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
     let mut quorum = Quorum::new(settings, state, log_epochs(&log, floor), replay.voters);
     if let Some(newest) = newest {
-        quorum.on_snapshot(newest, None);
+        quorum.on_snapshot_created(newest, None);
     }
     Ok(LoadedMetadata {
         node,
@@ -205,7 +205,7 @@ pub fn load(
         log,
         controller,
         image,
-        uncommitted: replay.uncommitted,
+        uncommitted_records: replay.uncommitted_records,
         bootstrap: bootstrap.records,
         last_static_voters,
         dir,
@@ -214,7 +214,7 @@ pub fn load(
 
 /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
 pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
-    let path = root.join(checkpoint_name::RECOVERY_POINT);
+    let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
     let mut points = OffsetCheckpoint::load(disk, &path)?;
     if points.0.remove(&TopicPartition::new(METADATA_TOPIC, 0)).is_some() {
         points.store(disk, &path)?;
@@ -261,7 +261,7 @@ fn open_log(
     found: &MetadataDirState,
     progress: &RecoveryProgress,
 ) -> Result<Log, LogError> {
-    let MetadataDirState { recovery_point, clean_shutdown: had_clean_shutdown, .. } = *found;
+    let MetadataDirState { recovery_point, was_clean_shutdown: had_clean_shutdown, .. } = *found;
     let log_config = LogConfig {
         segment_bytes: u64::try_from(config.get_i64("metadata.log.segment.bytes")).unwrap_or(1 << 30),
         segment_ms: config.get_i64("metadata.log.segment.ms"),
@@ -290,7 +290,7 @@ fn open_log(
 }
 
 struct LogReplay {
-    uncommitted: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
+    uncommitted_records: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     voters: VoterHistory,
 }
 
@@ -329,7 +329,7 @@ impl LogReplay {
                         epoch: batch.header.leader_epoch,
                         timestamp: record.timestamp,
                     };
-                    self.uncommitted.push((provenance, decoded));
+                    self.uncommitted_records.push((provenance, decoded));
                 }
                 at = batch.header.next_offset();
             }
@@ -357,7 +357,7 @@ fn epoch_before_log_start(
     if start == Offset::ZERO {
         return Ok(EpochEnd::EMPTY);
     }
-    let older = super::snapshot::ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
+    let older = super::snapshot::list_snapshot_ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
     // If no snapshot ends at the log start offset, use the log's first epoch, which began at or before the log start.
     // Using a newer snapshot's epoch would hide the epochs of the log records that precede that snapshot.
     let first = log.epochs().entries().first().map(|entry| entry.epoch);
@@ -378,7 +378,7 @@ fn bootstrap_servers(config: &NodeConfig) -> Vec<Address> {
 }
 
 /// Builds the Raft settings. The initial voters come from `format`, or else from `controller.quorum.voters`.
-fn settings(
+fn raft_settings(
     config: &NodeConfig,
     directory_id: Uuid,
     formatted: Option<Voters>,
@@ -405,7 +405,7 @@ fn settings(
         seed: u64::from(local_replica.node.0.unsigned_abs()),
         local_replica,
         voters,
-        bootstrap: (0..servers).map(Nodes::server).collect(),
+        bootstrap: (0..servers).map(NodeAddressBook::bootstrap_server_id).collect(),
         auto_join: config.roles.controller && auto_join,
         timeouts: raft_timeouts(config),
     })
@@ -436,13 +436,13 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
 /// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
 fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
     QuorumTimeouts {
-        election_timeout: millis(config, "controller.quorum.election.timeout.ms"),
-        fetch_timeout: millis(config, "controller.quorum.fetch.timeout.ms"),
+        election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
+        fetch_timeout: duration_config(config, "controller.quorum.fetch.timeout.ms"),
         ..QuorumTimeouts::default()
     }
 }
 
-fn millis(config: &NodeConfig, name: &str) -> Duration {
+fn duration_config(config: &NodeConfig, name: &str) -> Duration {
     Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
 }
 
@@ -539,7 +539,7 @@ mod tests {
     #[test]
     fn removing_metadata_log_recovery_point_keeps_other_checkpoint_entries() {
         let disk = FaultyMemDisk::new(1);
-        let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
+        let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
         remove_recovery_point(&disk, Path::new("/")).unwrap();
         let (metadata, other) = (TopicPartition::new(METADATA_TOPIC, 0), TopicPartition::new("t", 0));
         let points = OffsetCheckpoint([(metadata, Offset(7)), (other.clone(), Offset(3))].into());

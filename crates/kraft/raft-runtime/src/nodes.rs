@@ -11,7 +11,7 @@ const MAX_DISCOVERED_LEADERS: usize = 64;
 
 /// The identifiers and addresses that quorum messages need in addition to the Raft core's fields.
 #[derive(Clone, Debug)]
-pub struct Nodes {
+pub struct NodeAddressBook {
     /// The cluster's id.
     pub(crate) cluster_id: String,
     /// This node's ID.
@@ -30,9 +30,9 @@ pub struct Nodes {
     pub(crate) discovered_leaders: BTreeMap<NodeId, Address>,
 }
 
-impl Nodes {
+impl NodeAddressBook {
     /// Returns the pseudo node ID that the Raft core uses for a bootstrap server.
-    pub(crate) fn server(at: usize) -> NodeId {
+    pub(crate) fn bootstrap_server_id(at: usize) -> NodeId {
         NodeId(-2 - i32::try_from(at).unwrap_or(i32::MAX - 2))
     }
 
@@ -79,7 +79,7 @@ impl Nodes {
 
 #[cfg(test)]
 mod tests {
-    use super::Nodes;
+    use super::NodeAddressBook;
     use network::Address;
     use raft::VoterSet;
     use record::control::{Voter, VoterEndpoint, Voters};
@@ -97,7 +97,7 @@ mod tests {
             min_kraft_version: 0,
             max_kraft_version: 1,
         };
-        let mut nodes = Nodes {
+        let mut nodes = NodeAddressBook {
             cluster_id: "c".into(),
             node: NodeId(2),
             directory_id: Uuid(8),
@@ -107,8 +107,11 @@ mod tests {
             bootstrap_servers: vec![address(9)],
             discovered_leaders: [(NodeId(1), address(3))].into(),
         };
-        assert_eq!(nodes.address(Nodes::server(0)), Some(address(9)));
-        assert_eq!((nodes.address(Nodes::server(1)), nodes.address(NodeId(1))), (None, Some(address(3))));
+        assert_eq!(nodes.address(NodeAddressBook::bootstrap_server_id(0)), Some(address(9)));
+        assert_eq!(
+            (nodes.address(NodeAddressBook::bootstrap_server_id(1)), nodes.address(NodeId(1))),
+            (None, Some(address(3)))
+        );
         nodes.update_voters(&VoterSet::from_voters_record(Voters { voters: vec![voter] }));
         assert_eq!((nodes.address(NodeId(1)), nodes.directory_of(NodeId(1))), (Some(address(2)), Uuid(7)));
         nodes.update_voters(&VoterSet::default());

@@ -54,7 +54,7 @@ struct PublishQueue {
     is_new: bool,
     /// Whether the node has caught up with everything that was committed when it started.
     is_open: bool,
-    closing: bool,
+    is_closing: bool,
 }
 
 /// How far the metadata log has been published. Responses that wait for records up to this position may be sent.
@@ -130,7 +130,7 @@ impl MetadataPublisher {
     }
 
     /// Enables publication of committed records.
-    pub(crate) fn open(&self) {
+    pub(crate) fn enable_publishing(&self) {
         if !std::mem::replace(&mut self.queue.lock().is_open, true) {
             self.wakeup.notify_one();
         }
@@ -193,7 +193,7 @@ impl MetadataPublisher {
         loop {
             let mut inbox = self.queue.lock();
             while !inbox.is_new || !inbox.is_open {
-                if inbox.closing {
+                if inbox.is_closing {
                     return;
                 }
                 self.wakeup.wait(&mut inbox);
@@ -204,7 +204,7 @@ impl MetadataPublisher {
     }
 
     pub(crate) fn close(&self) {
-        self.queue.lock().closing = true;
+        self.queue.lock().is_closing = true;
         self.wakeup.notify_one();
     }
 
@@ -238,7 +238,7 @@ mod tests {
     use super::PublishedPosition;
     use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
-    fn position(end: i64, epoch: i32) -> AwaitedOffset {
+    fn awaited_offset(end: i64, epoch: i32) -> AwaitedOffset {
         AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(epoch) }
     }
 
@@ -248,11 +248,11 @@ mod tests {
             let settled = PublishedPosition::UpTo(reached).commit_result(requested);
             settled.map(|done| done.map_err(|error| error.code))
         };
-        assert_eq!(settles(position(7, 2), position(8, 2)), None);
-        assert_eq!(settles(position(8, 2), position(8, 2)), Some(Ok(())));
+        assert_eq!(settles(awaited_offset(7, 2), awaited_offset(8, 2)), None);
+        assert_eq!(settles(awaited_offset(8, 2), awaited_offset(8, 2)), Some(Ok(())));
         // Commits by an earlier controller do not confirm this controller's records.
-        assert_eq!(settles(position(7, 1), position(8, 2)), None);
+        assert_eq!(settles(awaited_offset(7, 1), awaited_offset(8, 2)), None);
         // The offset is reached, but another controller may have written different records there.
-        assert_eq!(settles(position(9, 3), position(8, 2)), Some(Err(ErrorCode::NotController)));
+        assert_eq!(settles(awaited_offset(9, 3), awaited_offset(8, 2)), Some(Err(ErrorCode::NotController)));
     }
 }

@@ -15,7 +15,7 @@ use types::{ApiError, BrokerEpoch, Monotonic, NodeId};
 #[derive(Default)]
 pub(crate) struct SessionEvents {
     heartbeats: Mutex<BTreeMap<NodeId, (Monotonic, BrokerHeartbeatRequest)>>,
-    exited: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
+    exited_brokers: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
 }
 
 impl SessionEvents {
@@ -37,7 +37,7 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
     pub fn fence_exited(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
-        self.sessions.exited.lock().insert(broker, epoch);
+        self.sessions.exited_brokers.lock().insert(broker, epoch);
         self.fence_brokers()
     }
 
@@ -47,14 +47,14 @@ impl MetadataQuorum {
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
     pub fn fence_brokers(&self) -> Result<(), ApiError> {
         if !self.is_active() {
-            self.sessions.exited.lock().clear();
+            self.sessions.exited_brokers.lock().clear();
             return Ok(());
         }
         // Read the clock before applying the recorded heartbeats. In the opposite order, a heartbeat that arrived
         // between the two steps would be missed and its broker's session could appear expired.
         let now = self.deps.clock.monotonic();
         let fence = |controller: &Controller| {
-            let exited = std::mem::take(&mut *self.sessions.exited.lock());
+            let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
             controller.fence_expired(now, self.node, &exited)
         };
         self.try_append(fence).map(drop)

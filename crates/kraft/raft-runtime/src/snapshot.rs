@@ -1,7 +1,7 @@
 //! Metadata log snapshots (KIP-630), which avoid replaying the whole log at startup, and retention of old snapshots and
 //! segments.
 
-use super::{Inner, MetadataQuorum};
+use super::{LockedQuorumState, MetadataQuorum};
 use config::NodeConfig;
 use metadata::{MetadataImage, MetadataProvenance};
 use partition_log::{Disk, DiskError, LogError};
@@ -34,7 +34,7 @@ impl SnapshotPolicy {
         }
     }
 
-    fn is_due(&self, inner: &Inner, now: Timestamp) -> bool {
+    fn is_due(&self, inner: &LockedQuorumState, now: Timestamp) -> bool {
         let is_old = self.interval_ms > 0 && now.millis_since(inner.last_snapshot_at) >= self.interval_ms;
         let is_large = inner.bytes_since_snapshot >= self.interval_bytes;
         (is_old || is_large) && inner.bytes_since_snapshot > 0
@@ -42,8 +42,8 @@ impl SnapshotPolicy {
 }
 
 /// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
-pub(super) fn ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
-    let names = disk.names(dir).map_err(DiskError::context("list", dir))?;
+pub(super) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
+    let names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
     let mut ids: Vec<SnapshotId> = names.iter().filter_map(|(name, _)| SnapshotId::parse(name)).collect();
     ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
     ids.sort_unstable();
@@ -80,7 +80,7 @@ impl MetadataQuorum {
         let image = self.image();
         let Some(id) = snapshot_id_for(&image) else { return Ok(()) };
         let provenance = image.provenance();
-        let voters = self.inner.lock().quorum.voter_history().voters_at(id.end_offset).record();
+        let voters = self.inner.lock().quorum.voter_history().voters_at(id.end_offset).to_voters_record();
         let mut writer = SnapshotWriter::new(id, provenance.timestamp, now, voters.as_ref());
         for (record, version) in image.to_records() {
             let frame = record.encode_frame(version).expect("an image's records should encode in their versions");
@@ -92,7 +92,7 @@ impl MetadataQuorum {
         // Records appended in the meantime count toward the next snapshot.
         inner.bytes_since_snapshot -= covered_bytes;
         inner.last_snapshot_at = now;
-        inner.quorum.on_snapshot(id, None);
+        inner.quorum.on_snapshot_created(id, None);
         drop(inner);
         self.apply_retention(now, policy)
     }
@@ -119,7 +119,7 @@ impl MetadataQuorum {
     }
 
     fn snapshots(&self) -> Result<Vec<RetainedSnapshot>, DiskError> {
-        let retained = ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
+        let retained = list_snapshot_ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
             let path = self.dir.join(id.file_name());
             Ok(RetainedSnapshot { id, bytes: self.disk.file_len(&path).map_err(DiskError::context("measure", &path))? })
         });
@@ -149,7 +149,7 @@ impl MetadataQuorum {
         let high_watermark = inner.quorum.high_watermark();
         let moved = inner.log.delete_records(snapshot.end_offset, high_watermark);
         moved.expect("a snapshot should cover only committed records");
-        inner.quorum.on_snapshot(snapshot, Some(snapshot));
+        inner.quorum.on_snapshot_created(snapshot, Some(snapshot));
         let dropped =
             inner.log.apply_retention(now, high_watermark).map_err(|error| LogError::malformed(&self.dir, error))?;
         drop(inner);

@@ -1,6 +1,6 @@
 //! A snapshot of the quorum state that can be read without the lock.
 
-use crate::nodes::Nodes;
+use crate::nodes::NodeAddressBook;
 use network::Address;
 use raft::{Quorum, ReplicaState};
 use std::collections::BTreeMap;
@@ -39,15 +39,15 @@ pub struct ReplicaStatus {
     /// The replica's log end offset.
     pub log_end_offset: Offset,
     /// The time of the replica's last fetch.
-    pub last_fetch: Timestamp,
+    pub last_fetch_at: Timestamp,
     /// The last time the replica was caught up.
-    pub last_caught_up: Timestamp,
+    pub last_caught_up_at: Timestamp,
     /// The replica's address, if known.
     pub address: Option<Address>,
 }
 
 impl Status {
-    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &Nodes) -> Status {
+    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &NodeAddressBook) -> Status {
         let known: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
         let seen = |replica: NodeId, directory_id: Uuid, log_end_offset: Offset| {
             let state = known.get(&replica).filter(|state| state.directory_id == directory_id);
@@ -55,13 +55,13 @@ impl Status {
                 node: replica,
                 directory_id,
                 log_end_offset: state.map_or(log_end_offset, |state| state.log_end),
-                last_fetch: state.map_or(Timestamp::NONE, |state| state.last_fetch),
-                last_caught_up: state.map_or(Timestamp::NONE, |state| state.last_caught_up),
+                last_fetch_at: state.map_or(Timestamp::NONE, |state| state.last_fetch_wall_time),
+                last_caught_up_at: state.map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time),
                 address: nodes.address(replica),
             }
         };
         let voters = quorum.voters().map(|(voter, state)| {
-            let end = if voter == node { quorum.log_end() } else { state.durable_end };
+            let end = if voter == node { quorum.log_end() } else { state.durable_end_offset };
             // A static quorum learns its voters' directory IDs only from their requests.
             let reported_dir = known.get(&voter).map_or(state.directory_id, |reported_dir| reported_dir.directory_id);
             seen(voter, if state.directory_id == Uuid::ZERO { reported_dir } else { state.directory_id }, end)
@@ -87,7 +87,7 @@ impl Status {
         let mut status = self.clone();
         if status.leader == node {
             for voter in status.voters.iter_mut().filter(|voter| voter.node == node) {
-                (voter.last_fetch, voter.last_caught_up) = (now, now);
+                (voter.last_fetch_at, voter.last_caught_up_at) = (now, now);
             }
         }
         status

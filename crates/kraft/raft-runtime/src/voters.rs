@@ -129,11 +129,12 @@ impl MetadataQuorum {
             client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let resp = self.deps.voter_change_peers.send_request(&address, &request, API_VERSIONS, timeout, |response| {
-            let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
-            let votes = response.api_keys.iter().any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
-            (votes, found.map(|feature| (feature.min_version, feature.max_version)))
-        });
+        let resp =
+            self.deps.voter_change_transport.send_request(&address, &request, API_VERSIONS, timeout, |response| {
+                let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
+                let votes = response.api_keys.iter().any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
+                (votes, found.map(|feature| (feature.min_version, feature.max_version)))
+            });
         let (votes, levels) = resp.await.map_err(|error| {
             let reason = format!(
                 "voter {voter} is unreachable at {address}, which all controllers must be able to reach: {error}"
@@ -169,7 +170,7 @@ impl MetadataQuorum {
                 return Ok(());
             }
             if !may_wait || Instant::now() + RETRY_BACKOFF >= deadline {
-                let (node, directory) = subject(change);
+                let (node, directory) = affected_voter(change);
                 return Err(voter_change_error(node, directory, outcome));
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
@@ -178,7 +179,7 @@ impl MetadataQuorum {
 }
 
 /// Returns the voter that a change applies to, or none for a quorum-wide change.
-fn subject(change: &VoterChange) -> (NodeId, Uuid) {
+fn affected_voter(change: &VoterChange) -> (NodeId, Uuid) {
     match change {
         VoterChange::Add { voter, .. } | VoterChange::Update { voter, .. } => (voter.node, voter.directory_id),
         VoterChange::Remove { node, directory_id } => (*node, *directory_id),

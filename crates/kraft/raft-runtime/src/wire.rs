@@ -3,7 +3,7 @@
 //! Kafka's messages can carry several partitions, but the metadata log has only one. The Raft core needs only the epoch
 //! and the leader from a response; the error codes are for operators and other implementations.
 
-use crate::nodes::Nodes;
+use crate::nodes::NodeAddressBook;
 use network::{Address, PeerRequest};
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
@@ -45,7 +45,7 @@ const FETCH_WAIT_MS: i32 = 500;
 const BYTES_MAX: i32 = 1 << 20;
 
 const NO_ERROR: i16 = ErrorCode::None.code();
-const METADATA: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
+const METADATA_TOPIC_NAME: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
 
 /// The response type to expect for a request, with the context needed to decode it.
 #[derive(Clone, Copy, Debug)]
@@ -60,35 +60,35 @@ pub(crate) enum ResponseKind {
 }
 
 /// Encodes a request and returns it with its expected response type.
-pub(crate) fn encode_request(nodes: &Nodes, to: NodeId, request: &Request) -> (PeerRequest, ResponseKind) {
+pub(crate) fn encode_request(nodes: &NodeAddressBook, to: NodeId, request: &Request) -> (PeerRequest, ResponseKind) {
     match request {
         Request::Vote(vote) => (
-            encode(&vote_request(nodes, to, vote), VOTE_VERSION, nodes.timeout),
+            to_peer_request(&vote_request(nodes, to, vote), VOTE_VERSION, nodes.timeout),
             ResponseKind::Vote { pre_vote: vote.pre_vote },
         ),
         Request::BeginQuorumEpoch { epoch } => (
-            encode(&begin_epoch_request(nodes, to, *epoch), EPOCH_VERSION, nodes.timeout),
+            to_peer_request(&begin_epoch_request(nodes, to, *epoch), EPOCH_VERSION, nodes.timeout),
             ResponseKind::BeginQuorumEpoch,
         ),
         Request::EndQuorumEpoch { epoch, successors } => (
-            encode(&end_request(nodes, *epoch, successors), EPOCH_VERSION, nodes.timeout),
+            to_peer_request(&end_request(nodes, *epoch, successors), EPOCH_VERSION, nodes.timeout),
             ResponseKind::EndQuorumEpoch,
         ),
         Request::Fetch(fetch) => {
             let waits = Duration::from_millis(u64::from(FETCH_WAIT_MS.unsigned_abs()));
-            let encoded = encode(&fetch_request(nodes, fetch), FETCH_VERSION, nodes.timeout + waits);
+            let encoded = to_peer_request(&fetch_request(nodes, fetch), FETCH_VERSION, nodes.timeout + waits);
             (encoded, ResponseKind::Fetch { correlation: fetch.correlation })
         }
         Request::ChangeVoters(change) => voter_change(nodes, change),
     }
 }
 
-fn cluster_id(nodes: &Nodes) -> Option<Cow<'_, str>> {
+fn cluster_id(nodes: &NodeAddressBook) -> Option<Cow<'_, str>> {
     Some(Cow::Borrowed(&nodes.cluster_id))
 }
 
 /// Encodes a node's request to change its own voter entry.
-fn voter_change(nodes: &Nodes, change: &VoterChange) -> (PeerRequest, ResponseKind) {
+fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, ResponseKind) {
     match change {
         VoterChange::Add { voter, ack_when_committed } => {
             let listener = |endpoint: &VoterEndpoint| add::Listener {
@@ -106,7 +106,7 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (PeerRequest, ResponseKi
                 ack_when_committed: *ack_when_committed,
                 ..AddRaftVoterRequest::default()
             };
-            (encode(&request, ADD_VERSION, CHANGE_TIMEOUT), ResponseKind::AddVoter)
+            (to_peer_request(&request, ADD_VERSION, CHANGE_TIMEOUT), ResponseKind::AddVoter)
         }
         VoterChange::Remove { node, directory_id } => {
             let request = RemoveRaftVoterRequest {
@@ -115,16 +115,16 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (PeerRequest, ResponseKi
                 voter_directory_id: *directory_id,
                 ..RemoveRaftVoterRequest::default()
             };
-            (encode(&request, 0, CHANGE_TIMEOUT), ResponseKind::RemoveVoter)
+            (to_peer_request(&request, 0, CHANGE_TIMEOUT), ResponseKind::RemoveVoter)
         }
         VoterChange::Update { epoch, voter } => {
-            (encode(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), ResponseKind::UpdateVoter)
+            (to_peer_request(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), ResponseKind::UpdateVoter)
         }
         VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another node"),
     }
 }
 
-fn update_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, voter: &Voter) -> UpdateRaftVoterRequest<'a> {
+fn update_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, voter: &Voter) -> UpdateRaftVoterRequest<'a> {
     let listener = |endpoint: &VoterEndpoint| update::Listener {
         name: Cow::Owned(endpoint.name.clone()),
         host: Cow::Owned(endpoint.host.clone()),
@@ -146,7 +146,7 @@ fn update_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, voter: &Voter) -> Up
     }
 }
 
-fn vote_request<'a>(nodes: &'a Nodes, to: NodeId, vote: &raft::VoteRequest) -> VoteRequest<'a> {
+fn vote_request<'a>(nodes: &'a NodeAddressBook, to: NodeId, vote: &raft::VoteRequest) -> VoteRequest<'a> {
     let partition = vote::PartitionData {
         replica_epoch: vote.epoch.0,
         replica_id: nodes.node.0,
@@ -157,18 +157,18 @@ fn vote_request<'a>(nodes: &'a Nodes, to: NodeId, vote: &raft::VoteRequest) -> V
         pre_vote: vote.pre_vote,
         ..vote::PartitionData::default()
     };
-    let topic = vote::TopicData { topic_name: METADATA, partitions: vec![partition], ..Default::default() };
+    let topic = vote::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
     VoteRequest { cluster_id: cluster_id(nodes), voter_id: to.0, topics: vec![topic], ..VoteRequest::default() }
 }
 
-fn begin_epoch_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEpochRequest<'_> {
+fn begin_epoch_request(nodes: &NodeAddressBook, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEpochRequest<'_> {
     let partition = begin::PartitionData {
         voter_directory_id: nodes.directory_of(to),
         leader_id: nodes.node.0,
         leader_epoch: epoch.0,
         ..begin::PartitionData::default()
     };
-    let topic = begin::TopicData { topic_name: METADATA, partitions: vec![partition], ..Default::default() };
+    let topic = begin::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
     let local_endpoint = nodes.address(nodes.node).map(|address| begin::LeaderEndpoint {
         name: Cow::Borrowed(&nodes.listener),
         host: Cow::Owned(address.host),
@@ -184,7 +184,7 @@ fn begin_epoch_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQu
     }
 }
 
-fn end_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, successors: &[NodeId]) -> EndQuorumEpochRequest<'a> {
+fn end_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, successors: &[NodeId]) -> EndQuorumEpochRequest<'a> {
     let candidate = |node: &NodeId| end::ReplicaInfo {
         candidate_id: node.0,
         candidate_directory_id: nodes.directory_of(*node),
@@ -196,11 +196,11 @@ fn end_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, successors: &[NodeId]) 
         preferred_candidates: successors.iter().map(candidate).collect(),
         ..end::PartitionData::default()
     };
-    let topic = end::TopicData { topic_name: METADATA, partitions: vec![partition], ..Default::default() };
+    let topic = end::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
     EndQuorumEpochRequest { cluster_id: cluster_id(nodes), topics: vec![topic], ..EndQuorumEpochRequest::default() }
 }
 
-fn fetch_request<'a>(nodes: &'a Nodes, fetch: &raft::FetchRequest) -> FetchRequest<'a> {
+fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> FetchRequest<'a> {
     let partition = fetch::FetchPartition {
         current_leader_epoch: fetch.epoch.0,
         fetch_offset: fetch.log_end.end.0,
@@ -221,12 +221,12 @@ fn fetch_request<'a>(nodes: &'a Nodes, fetch: &raft::FetchRequest) -> FetchReque
     }
 }
 
-fn encode<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> PeerRequest {
+fn to_peer_request<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> PeerRequest {
     PeerRequest::new(request, version, timeout).expect("a quorum request should encode in its version")
 }
 
 /// Converts a wire node ID, where -1 means none.
-fn node(id: i32) -> Option<NodeId> {
+fn node_id_from_wire(id: i32) -> Option<NodeId> {
     (id >= 0).then_some(NodeId(id))
 }
 
@@ -270,14 +270,14 @@ impl ResponseKind {
     }
 
     /// Decodes a response body. Returns `None` if it is malformed or has no data for the metadata partition.
-    pub(crate) fn read(self, body: &[u8]) -> Option<(Response, Option<LeaderAddress>)> {
+    pub(crate) fn decode_response(self, body: &[u8]) -> Option<(Response, Option<LeaderAddress>)> {
         let mut reader = Reader::new(body);
         match self {
             ResponseKind::Vote { pre_vote } => {
                 let response = VoteResponse::decode(&mut reader, VOTE_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
                 let granted = one.vote_granted && one.error_code == NO_ERROR;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
+                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
                 let vote = Response::Vote(raft::VoteResponse { epoch, leader, granted, pre_vote });
                 let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
                 with_leader_address(vote, one.leader_id, endpoint)
@@ -285,14 +285,14 @@ impl ResponseKind {
             ResponseKind::BeginQuorumEpoch => {
                 let response = BeginQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
+                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
                 let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
                 with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
             }
             ResponseKind::EndQuorumEpoch => {
                 let response = EndQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
+                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
                 let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
                 with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
             }
@@ -302,7 +302,7 @@ impl ResponseKind {
                 let one = response.responses.into_iter().next()?.partitions.into_iter().next()?;
                 let leader = one.current_leader.leader_id;
                 let endpoint = endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(Response::Fetch(fetched(correlation, one)), leader, endpoint)
+                with_leader_address(Response::Fetch(to_raft_fetch_response(correlation, one)), leader, endpoint)
             }
             ResponseKind::AddVoter => {
                 voter_change_response(AddRaftVoterResponse::decode(&mut reader, ADD_VERSION).ok()?.error_code)
@@ -317,12 +317,12 @@ impl ResponseKind {
     }
 }
 
-fn fetched(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
+fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
     let (diverging, snapshot) = (&one.diverging_epoch, &one.snapshot_id);
     raft::FetchResponse {
         correlation,
         epoch: LeaderEpoch(one.current_leader.leader_epoch),
-        leader: node(one.current_leader.leader_id),
+        leader: node_id_from_wire(one.current_leader.leader_id),
         high_watermark: Offset(one.high_watermark.max(0)),
         diverging: (diverging.end_offset >= 0)
             .then_some(EpochEnd { epoch: LeaderEpoch(diverging.epoch), end: Offset(diverging.end_offset) }),
@@ -344,7 +344,7 @@ fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)>
 
 /// Builds a FetchSnapshot request for the bytes starting at `position`.
 pub(crate) fn fetch_snapshot_request(
-    nodes: &Nodes,
+    nodes: &NodeAddressBook,
     epoch: LeaderEpoch,
     id: SnapshotId,
     position: usize,
@@ -360,8 +360,11 @@ pub(crate) fn fetch_snapshot_request(
         replica_directory_id: nodes.directory_id,
         ..snapshot::PartitionSnapshot::default()
     };
-    let topic =
-        snapshot::TopicSnapshot { name: METADATA, partitions: vec![partition], ..snapshot::TopicSnapshot::default() };
+    let topic = snapshot::TopicSnapshot {
+        name: METADATA_TOPIC_NAME,
+        partitions: vec![partition],
+        ..snapshot::TopicSnapshot::default()
+    };
     let request = FetchSnapshotRequest {
         cluster_id: cluster_id(nodes),
         replica_id: nodes.node.0,
@@ -369,7 +372,7 @@ pub(crate) fn fetch_snapshot_request(
         topics: vec![topic],
         ..FetchSnapshotRequest::default()
     };
-    encode(&request, SNAPSHOT_VERSION, nodes.timeout)
+    to_peer_request(&request, SNAPSHOT_VERSION, nodes.timeout)
 }
 
 /// A chunk of a snapshot.
@@ -383,7 +386,7 @@ pub(crate) struct SnapshotChunk {
 
 impl SnapshotChunk {
     /// Decodes a FetchSnapshot response body. Returns `None` if it has no chunk.
-    pub(crate) fn read(body: &[u8]) -> Option<SnapshotChunk> {
+    pub(crate) fn from_response_body(body: &[u8]) -> Option<SnapshotChunk> {
         let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).ok()?;
         let one = response.topics.into_iter().next()?.partitions.into_iter().next()?;
         let bytes = match one.unaligned_records {

@@ -136,7 +136,7 @@ mod tests {
     use super::{EpochEnd, LogEpochs};
     use types::{LeaderEpoch, Offset};
 
-    fn end(epoch: i32, end: i64) -> EpochEnd {
+    fn epoch_end(epoch: i32, end: i64) -> EpochEnd {
         EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }
     }
 
@@ -147,30 +147,30 @@ mod tests {
     #[test]
     fn epoch_end_is_start_of_next_epoch_before_and_after_truncation() {
         let mut log = epochs();
-        assert_eq!(log.epoch_end(LeaderEpoch(0)), end(-1, 0));
-        assert_eq!(log.epoch_end(LeaderEpoch(1)), end(1, 5));
-        assert_eq!(log.epoch_end(LeaderEpoch(3)), end(1, 5));
-        assert_eq!(log.epoch_end(LeaderEpoch(7)), end(4, 9));
+        assert_eq!(log.epoch_end(LeaderEpoch(0)), epoch_end(-1, 0));
+        assert_eq!(log.epoch_end(LeaderEpoch(1)), epoch_end(1, 5));
+        assert_eq!(log.epoch_end(LeaderEpoch(3)), epoch_end(1, 5));
+        assert_eq!(log.epoch_end(LeaderEpoch(7)), epoch_end(4, 9));
         log.truncate(Offset(5));
-        assert_eq!(log.last_epoch_end(), end(1, 5));
+        assert_eq!(log.last_epoch_end(), epoch_end(1, 5));
         log.append(LeaderEpoch(6), Offset(6));
-        assert_eq!(log.epoch_end(LeaderEpoch(6)), end(6, 6));
+        assert_eq!(log.epoch_end(LeaderEpoch(6)), epoch_end(6, 6));
     }
 
     #[test]
     fn epoch_before_log_start_is_retained_when_log_start_advances() {
         let mut log = epochs();
-        log.advance_start(end(1, 3));
-        assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (end(1, 5), end(4, 9)));
-        log.advance_start(end(4, 9));
-        assert_eq!((log.last_epoch_end(), log.epoch_before_start()), (end(4, 9), end(4, 9)));
+        log.advance_start(epoch_end(1, 3));
+        assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (epoch_end(1, 5), epoch_end(4, 9)));
+        log.advance_start(epoch_end(4, 9));
+        assert_eq!((log.last_epoch_end(), log.epoch_before_start()), (epoch_end(4, 9), epoch_end(4, 9)));
         log.append(LeaderEpoch(4), Offset(12));
         log.append(LeaderEpoch(5), Offset(13));
-        assert_eq!((log.epoch_end(LeaderEpoch(4)), log.last_epoch_end()), (end(4, 12), end(5, 13)));
+        assert_eq!((log.epoch_end(LeaderEpoch(4)), log.last_epoch_end()), (epoch_end(4, 12), epoch_end(5, 13)));
         log.truncate(Offset(9));
         assert_eq!(
             log.last_epoch_end(),
-            end(4, 9),
+            epoch_end(4, 9),
             "the last epoch, which decides votes, should come from the snapshot"
         );
     }

@@ -103,7 +103,7 @@ pub struct VoterState {
     /// The voter's metadata directory.
     pub directory_id: Uuid,
     /// The offset up to which the voter's log is on disk; [`Offset::NONE`] if unknown.
-    pub durable_end: Offset,
+    pub durable_end_offset: Offset,
 }
 
 /// The leader's view of another replica, either voter or observer.
@@ -118,9 +118,9 @@ pub struct ReplicaState {
     /// Monotonic time of the last fetch.
     pub fetched_at: Monotonic,
     /// Wall-clock time of the last fetch.
-    pub last_fetch: Timestamp,
+    pub last_fetch_wall_time: Timestamp,
     /// The last time the replica was caught up.
-    pub last_caught_up: Timestamp,
+    pub last_caught_up_wall_time: Timestamp,
 }
 
 /// Identifies an inbound request, so that the server can match the response to it.
@@ -131,11 +131,11 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Write `quorum-state` and sync it before the next action.
-    Persist(ElectionState),
+    PersistElectionState(ElectionState),
     /// Append these batches to the log. Their offsets and epochs are set.
     Append(Vec<u8>),
     /// Truncate the log to this offset and sync it before the next action. If a sync started before the truncation, do
-    /// not report its completion as [`RaftInput::Durable`].
+    /// not report its completion as [`RaftInput::LogDurableUpTo`].
     Truncate(Offset),
     /// Send a request. Its response comes back as [`RaftInput::Response`].
     SendRequest {
@@ -198,7 +198,7 @@ pub enum RaftInput {
     /// A request to the given node failed without a response.
     RequestFailed(NodeId),
     /// The local log is on disk up to this offset. Also reported once at startup, after the recovered log is synced.
-    Durable(Offset),
+    LogDurableUpTo(Offset),
     /// A snapshot chunk arrived from the leader.
     SnapshotProgress,
     /// The snapshot is loaded. The log is empty and starts at the snapshot's end offset.
@@ -242,7 +242,7 @@ pub struct Quorum {
     voter_states: BTreeMap<NodeId, VoterState>,
     log: LogEpochs,
     voters: VoterHistory,
-    durable_end: Offset,
+    durable_end_offset: Offset,
     high_watermark: Offset,
     /// The high watermark in the leader's last response. The local log may still end below it.
     leader_high_watermark: Offset,
@@ -274,7 +274,7 @@ impl Quorum {
         let mut quorum = Self {
             voter_states: BTreeMap::new(),
             role: Role::Starting,
-            durable_end: Offset::NONE,
+            durable_end_offset: Offset::NONE,
             // A snapshot contains only committed records.
             high_watermark: log.epoch_before_start().end,
             leader_high_watermark: log.epoch_before_start().end,
@@ -315,7 +315,7 @@ impl Quorum {
             RaftInput::Response { from, response } => self.on_response(from, response, out),
             RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
             RaftInput::RequestFailed(node) => self.on_request_failed(node),
-            RaftInput::Durable(end) => self.on_durable(self.local_id(), end, out),
+            RaftInput::LogDurableUpTo(end) => self.on_durable(self.local_id(), end, out),
             RaftInput::SnapshotProgress => self.on_snapshot_progress(),
             RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
             RaftInput::SnapshotFailed => self.on_snapshot_failed(),
@@ -390,7 +390,7 @@ impl Quorum {
         self.voter_states.keys().any(|node| *node != self.local_id())
     }
 
-    fn majority(&self) -> usize {
+    fn majority_size(&self) -> usize {
         self.voter_states.len() / 2 + 1
     }
 
@@ -399,13 +399,13 @@ impl Quorum {
     }
 
     #[cfg(test)]
-    fn has(&self, bug: InjectedBug) -> bool {
+    fn has_injected_bug(&self, bug: InjectedBug) -> bool {
         self.injected_bug == Some(bug)
     }
 
     #[cfg(not(test))]
     #[expect(clippy::unused_self, reason = "only tests inject faults")]
-    const fn has(&self, _: InjectedBug) -> bool {
+    const fn has_injected_bug(&self, _: InjectedBug) -> bool {
         false
     }
 
@@ -466,7 +466,7 @@ impl Quorum {
 
     /// Records that `newest` is the latest snapshot. If `floor` is set, the log now starts at the end offset of the
     /// `floor` snapshot.
-    pub fn on_snapshot(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
+    pub fn on_snapshot_created(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
         // A snapshot contains only committed records.
         self.high_watermark = self.high_watermark.max(newest.end_offset.min(self.log_end()));
@@ -491,7 +491,7 @@ impl Quorum {
     /// Returns whether a replica is a voter. The directory ID must match as well as the node ID.
     #[must_use]
     pub fn has_voter(&self, node: NodeId, directory_id: Uuid) -> bool {
-        self.voters.latest().has(node, directory_id)
+        self.voters.latest().contains_replica(node, directory_id)
     }
 
     /// Returns the current and previous voter sets.
@@ -514,7 +514,7 @@ impl Quorum {
     fn start_leader_epoch(&mut self, out: &mut Vec<Output>) {
         self.state.leader = Some(self.local_id());
         self.state.voted = None;
-        out.push(Output::Persist(self.state.clone()));
+        out.push(Output::PersistElectionState(self.state.clone()));
         self.become_leader(out);
         self.epoch_start = self.log_end();
         let mut batch = self.batch_builder(true);
@@ -569,10 +569,10 @@ impl Quorum {
     /// report it through their fetches.
     pub fn on_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<Output>) {
         if voter == self.local_id() {
-            self.durable_end = self.durable_end.max(end.min(self.log_end()));
+            self.durable_end_offset = self.durable_end_offset.max(end.min(self.log_end()));
         }
         if let Some(state) = self.voter_states.get_mut(&voter) {
-            state.durable_end = state.durable_end.max(end.min(self.log.log_end()));
+            state.durable_end_offset = state.durable_end_offset.max(end.min(self.log.log_end()));
         }
         if self.is_leader() {
             self.advance_leader_high_watermark(out);
@@ -585,13 +585,17 @@ impl Quorum {
     fn advance_leader_high_watermark(&mut self, out: &mut Vec<Output>) {
         let me = self.local_id();
         let end_of = |(node, state): (&NodeId, &VoterState)| {
-            if *node == me && self.has(InjectedBug::CountsUnsyncedRecords) { self.log_end() } else { state.durable_end }
+            if *node == me && self.has_injected_bug(InjectedBug::CountsUnsyncedRecords) {
+                self.log_end()
+            } else {
+                state.durable_end_offset
+            }
         };
         let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
         ends.sort_unstable();
         // The voters' synced offsets are sorted, so a majority of voters has reached the offset at this index.
         let committed = ends[(ends.len() - 1) / 2];
-        let has_own_record = committed > self.epoch_start || self.has(InjectedBug::CommitsEarlierEpochs);
+        let has_own_record = committed > self.epoch_start || self.has_injected_bug(InjectedBug::CommitsEarlierEpochs);
         if has_own_record && committed > self.high_watermark {
             self.high_watermark = committed;
             out.push(Output::HighWatermark(committed));

@@ -88,7 +88,7 @@ impl SnapshotWriter {
             records.push((ControlType::KRaftVersion, KRaftVersion { level: 1 }.encode()));
             records.push((ControlType::KRaftVoters, voters.encode()));
         }
-        writer.control(&records);
+        writer.append_control_batch(&records);
         writer
     }
 
@@ -98,15 +98,15 @@ impl SnapshotWriter {
         BatchBuilder::new(options)
     }
 
-    fn control(&mut self, records: &[(ControlType, Vec<u8>)]) {
+    fn append_control_batch(&mut self, records: &[(ControlType, Vec<u8>)]) {
         let mut batch = self.batch_builder(true);
         for (kind, value) in records {
             batch.append(&NewRecord { timestamp: self.now, key: Some(&kind.key()), value: Some(value), headers: &[] });
         }
-        self.close(batch);
+        self.finish_batch(batch);
     }
 
-    fn close(&mut self, batch: BatchBuilder) {
+    fn finish_batch(&mut self, batch: BatchBuilder) {
         self.offset = self.offset.plus(i64::from(batch.record_count()));
         self.bytes.extend(batch.build());
     }
@@ -116,7 +116,7 @@ impl SnapshotWriter {
         let mut batch = self.open.take().unwrap_or_else(|| self.batch_builder(false));
         batch.append(&NewRecord { timestamp: self.now, key: None, value: Some(frame), headers: &[] });
         if batch.uncompressed_size() >= BATCH_BYTES {
-            self.close(batch);
+            self.finish_batch(batch);
         } else {
             self.open = Some(batch);
         }
@@ -126,9 +126,9 @@ impl SnapshotWriter {
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         if let Some(batch) = self.open.take() {
-            self.close(batch);
+            self.finish_batch(batch);
         }
-        self.control(&[(ControlType::SnapshotFooter, SnapshotFooter.encode())]);
+        self.append_control_batch(&[(ControlType::SnapshotFooter, SnapshotFooter.encode())]);
         self.bytes
     }
 }

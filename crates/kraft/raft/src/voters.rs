@@ -25,14 +25,14 @@ impl VoterSet {
 
     /// Returns the VotersRecord of a dynamic quorum, or `None` for a static one.
     #[must_use]
-    pub fn record(&self) -> Option<Voters> {
+    pub fn to_voters_record(&self) -> Option<Voters> {
         (self.kraft_version > 0).then(|| Voters { voters: self.voters.values().cloned().collect() })
     }
 
     /// Returns whether the replica with this node ID and directory ID is a voter. A replica with a voter's node ID but
     /// a different directory ID is not a voter, because it lacks that voter's data.
     #[must_use]
-    pub fn has(&self, node: NodeId, directory_id: Uuid) -> bool {
+    pub fn contains_replica(&self, node: NodeId, directory_id: Uuid) -> bool {
         let known = self.voters.get(&node).map(|voter| voter.directory_id);
         known.is_some_and(|known| known == directory_id || known == Uuid::ZERO)
     }
@@ -152,7 +152,7 @@ mod tests {
     fn latest_voters_record_applies_until_truncation_removes_it() {
         let fixed = VoterSet { kraft_version: 0, ..VoterSet::from_voters_record(voters(&[1])) };
         let mut history = VoterHistory::new(Offset::NONE, fixed.clone());
-        assert_eq!((history.latest(), history.latest().record()), (&fixed, None));
+        assert_eq!((history.latest(), history.latest().to_voters_record()), (&fixed, None));
         let apply = |history: &mut VoterHistory, at, ids: &[i32]| {
             history.apply_control_record(Offset(at), Some(ControlType::KRaftVoters), &voters(ids).encode()).unwrap();
         };
@@ -161,14 +161,24 @@ mod tests {
             .unwrap();
         apply(&mut history, 5, &[1]);
         apply(&mut history, 9, &[1, 2]);
-        assert_eq!(history.latest().record(), Some(voters(&[1, 2])));
-        assert!(history.latest().has(NodeId(2), Uuid(2)) && !history.latest().has(NodeId(2), Uuid(3)));
-        assert_eq!((history.voters_at(Offset(4)), history.voters_at(Offset(9)).record()), (&fixed, Some(voters(&[1]))));
+        assert_eq!(history.latest().to_voters_record(), Some(voters(&[1, 2])));
+        assert!(
+            history.latest().contains_replica(NodeId(2), Uuid(2))
+                && !history.latest().contains_replica(NodeId(2), Uuid(3))
+        );
+        assert_eq!(
+            (history.voters_at(Offset(4)), history.voters_at(Offset(9)).to_voters_record()),
+            (&fixed, Some(voters(&[1])))
+        );
         history.truncate(Offset(9));
-        assert_eq!(history.latest().record(), Some(voters(&[1])));
+        assert_eq!(history.latest().to_voters_record(), Some(voters(&[1])));
         apply(&mut history, 10, &[1, 3]);
         history.prune_before(Offset(10));
         history.truncate(Offset(2));
-        assert_eq!(history.latest().record(), Some(voters(&[1])), "voters from a snapshot should never be rolled back");
+        assert_eq!(
+            history.latest().to_voters_record(),
+            Some(voters(&[1])),
+            "voters from a snapshot should never be rolled back"
+        );
     }
 }

@@ -23,15 +23,17 @@ const ESCAPED_CHARS: &str = ",=+<>#;\"\\";
 /// Returns the subject of a DER certificate, or `None` if it cannot be parsed.
 #[must_use]
 pub fn subject(certificate: &[u8]) -> Option<String> {
-    format_name(parse(certificate)?.subject())
+    format_name(parse_certificate(certificate)?.subject())
 }
 
 /// Returns whether the subject of `issuer` is the issuer of `certificate`. Signatures are checked by rustls.
 pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
-    parse(issuer).zip(parse(certificate)).is_some_and(|(a, b)| a.subject().as_raw() == b.issuer().as_raw())
+    parse_certificate(issuer)
+        .zip(parse_certificate(certificate))
+        .is_some_and(|(a, b)| a.subject().as_raw() == b.issuer().as_raw())
 }
 
-fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok().map(|(_, certificate)| certificate)
 }
 
@@ -95,7 +97,7 @@ mod tests {
     use super::format_name;
     use x509_parser::prelude::{FromDer, X509Name};
 
-    fn bytes(hex: &str) -> Vec<u8> {
+    fn decode_hex(hex: &str) -> Vec<u8> {
         let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("the input should be hexadecimal");
         (0..hex.len()).step_by(2).map(digit).collect()
     }
@@ -116,7 +118,7 @@ mod tests {
             ("3022310a3008060355040a1301633114300806035504031301613008060355040b130162", "CN=a+OU=b,O=c"),
             ("300b3109300706035504031300", "CN="),
         ] {
-            let der = bytes(encoded);
+            let der = decode_hex(encoded);
             assert_eq!(format_name(&X509Name::from_der(&der).expect("the name should parse").1).as_deref(), Some(name));
         }
     }

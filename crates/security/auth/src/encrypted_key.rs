@@ -21,7 +21,7 @@ const ITERATIONS_MAX: u32 = 10_000_000;
 
 const JKS_KEY_PROTECTOR_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 
-pub(crate) const WRONG_PASSWORD: &str = "the password is wrong";
+pub(crate) const WRONG_PASSWORD_MESSAGE: &str = "the password is wrong";
 const UNSUPPORTED_CIPHER_MESSAGE: &str =
     "the private key uses an unsupported encryption scheme: convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
 
@@ -43,7 +43,7 @@ pub(crate) fn decrypt_private_key(der: &[u8], password: &Secret) -> Result<Vec<u
             info.decrypt(password.expose_secret()).ok().map(|key| key.as_bytes().to_vec())
         }
     };
-    Ok(key.ok_or(WRONG_PASSWORD)?)
+    Ok(key.ok_or(WRONG_PASSWORD_MESSAGE)?)
 }
 
 fn decrypt_triple_des(encrypted: &[u8], parameters: &Pkcs12PbeParams, password: &Secret) -> Option<Vec<u8>> {
@@ -63,14 +63,14 @@ fn password_utf16(password: &Secret) -> Vec<u8> {
 /// Decrypts a JKS key entry, which consists of a salt, the key XORed with a SHA-1 keystream, and a hash of the password
 /// and key.
 fn decrypt_jks_key(encrypted: &[u8], password: &Secret) -> Option<Vec<u8>> {
-    const HASH: usize = 20;
-    let (salt, rest) = encrypted.split_at_checked(HASH)?;
-    let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(HASH)?)?;
+    const SHA1_DIGEST_BYTES: usize = 20;
+    let (salt, rest) = encrypted.split_at_checked(SHA1_DIGEST_BYTES)?;
+    let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_DIGEST_BYTES)?)?;
     let password = password_utf16(password);
     let hash = |more: &[u8]| digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &[&password[..], more].concat());
     let mut stream = hash(salt);
     let mut key = Vec::with_capacity(encrypted.len());
-    for part in encrypted.chunks(HASH) {
+    for part in encrypted.chunks(SHA1_DIGEST_BYTES) {
         key.extend(part.iter().zip(stream.as_ref()).map(|(byte, mask)| byte ^ mask));
         stream = hash(stream.as_ref());
     }

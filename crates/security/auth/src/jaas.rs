@@ -44,7 +44,7 @@ impl LoginModule {
 /// Returns a description of the syntax error. It omits the input, which may contain a password.
 pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = JaasTokenizer(text);
-    let class = words.next()?.filter(|word| !word.quoted).ok_or("no login module is specified")?.text;
+    let class = words.next()?.filter(|word| !word.is_quoted).ok_or("no login module is specified")?.text;
     let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
         return Err(format!("expected `required` after {class}").into());
@@ -52,11 +52,11 @@ pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut options = BTreeMap::new();
     loop {
         let name = words.next()?.ok_or("missing semicolon at the end")?;
-        if name.is(";") {
+        if name.is_symbol(";") {
             break;
         }
-        let has_equals = words.next()?.is_some_and(|word| word.is("="));
-        let value = words.next()?.filter(|word| has_equals && !word.is(";") && !word.is("="));
+        let has_equals = words.next()?.is_some_and(|word| word.is_symbol("="));
+        let value = words.next()?.filter(|word| has_equals && !word.is_symbol(";") && !word.is_symbol("="));
         let value = value.ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
         options.insert(name.text, value.text);
     }
@@ -70,12 +70,12 @@ pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
 
 struct JaasToken {
     text: String,
-    quoted: bool,
+    is_quoted: bool,
 }
 
 impl JaasToken {
-    fn is(&self, symbol: &str) -> bool {
-        !self.quoted && self.text == symbol
+    fn is_symbol(&self, symbol: &str) -> bool {
+        !self.is_quoted && self.text == symbol
     }
 }
 
@@ -96,7 +96,7 @@ impl JaasTokenizer<'_> {
         };
         let (word, rest) = self.0.split_at(end);
         self.0 = rest;
-        Ok(Some(JaasToken { text: word.to_owned(), quoted: false }))
+        Ok(Some(JaasToken { text: word.to_owned(), is_quoted: false }))
     }
 
     fn read_quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
@@ -106,7 +106,7 @@ impl JaasTokenizer<'_> {
             match c {
                 c if c == quote => {
                     self.0 = &self.0[1 + at + 1..];
-                    return Ok(JaasToken { text, quoted: true });
+                    return Ok(JaasToken { text, is_quoted: true });
                 }
                 // Escapes follow Java's `StreamTokenizer`.
                 '\\' => text.extend(chars.next().map(|(_, escaped)| match escaped {

@@ -71,9 +71,9 @@ impl KeyStore {
         key_password: Option<&Secret>,
     ) -> Result<KeyStore, ConfigError> {
         match (kind, bytes) {
-            (StoreKind::Pem, _) => pem::read(bytes, key_password.or(password)),
-            (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read(bytes, password, key_password),
-            (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password, key_password),
+            (StoreKind::Pem, _) => pem::read_store(bytes, key_password.or(password)),
+            (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read_store(bytes, password, key_password),
+            (StoreKind::Java, [0x30, ..]) => pkcs12::read_store(bytes, password, key_password),
             (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
                 Err("JCEKS stores are not supported: convert it with `keytool -importkeystore -deststoretype PKCS12`"
                     .into())

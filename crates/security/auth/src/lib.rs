@@ -27,7 +27,7 @@ pub use mapping_rules::MappingRules;
 pub use mechanism::Mechanism;
 pub use oauth_bearer::{BearerToken, BearerValidator, KeySet, unverified_user};
 pub use sasl_exchange::{
-    Authenticated, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep,
+    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep,
 };
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 pub use secret::Secret;

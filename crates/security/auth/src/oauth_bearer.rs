@@ -23,24 +23,24 @@ const SEPARATOR: char = '\u{1}';
 const KEYS_MAX: usize = 64;
 
 /// Builds the client's initial response.
-pub(crate) fn message(token: &str) -> Vec<u8> {
+pub(crate) fn initial_response(token: &str) -> Vec<u8> {
     format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
 }
 
 /// A parsed client message. SASL extensions are meant for custom callback handlers and are ignored.
-pub(crate) struct Message<'m> {
+pub(crate) struct ClientMessage<'m> {
     pub(crate) authorization_id: &'m str,
     pub(crate) token: &'m str,
 }
 
-pub(crate) fn parse_message(message: &[u8]) -> Option<Message<'_>> {
+pub(crate) fn parse_message(message: &[u8]) -> Option<ClientMessage<'_>> {
     let text = std::str::from_utf8(message).ok()?;
     let (header, pairs) = text.strip_suffix(SEPARATOR)?.split_once(SEPARATOR)?;
     let authorization_id = header.strip_prefix("n,")?.strip_suffix(',')?;
     let authorization_id = if authorization_id.is_empty() { "" } else { authorization_id.strip_prefix("a=")? };
     let bearer = pairs.split(SEPARATOR).find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = bearer.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(Message { authorization_id, token: token.trim() })
+    scheme.eq_ignore_ascii_case("bearer").then_some(ClientMessage { authorization_id, token: token.trim() })
 }
 
 /// A validated token.
@@ -70,17 +70,17 @@ impl BearerValidator {
     ///
     /// # Errors
     /// Returns the reason that the token is invalid, for the server log. The message never contains the token.
-    pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
+    pub fn validate_token(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
         let (signed, signature) = token.rsplit_once('.').ok_or("the token is not a JSON Web Token")?;
         let (header, claims) = signed.split_once('.').ok_or("the token is not a JSON Web Token")?;
-        let header = json(header).ok_or("the token header is malformed")?;
+        let header = decode_jwt_part(header).ok_or("the token header is malformed")?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
         // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
         if header.get("crit").is_some() {
             return Err("the token header has an unsupported critical extension (crit)".into());
         }
-        keys.check(&header, signed.as_bytes(), &signature)?;
-        let claims = json(claims).ok_or("the token claims are malformed")?;
+        keys.verify_jwt_signature(&header, signed.as_bytes(), &signature)?;
+        let claims = decode_jwt_part(claims).ok_or("the token claims are malformed")?;
         self.check_claims(&claims, now_ms)
     }
 
@@ -122,11 +122,11 @@ impl BearerValidator {
 /// Returns the user in the given claim of a token. Does not validate the token; the server that receives it does.
 #[must_use]
 pub fn unverified_user(token: &str, claim: &str) -> Option<String> {
-    let claims = json(token.split('.').nth(1)?)?;
+    let claims = decode_jwt_part(token.split('.').nth(1)?)?;
     claims.get(claim).and_then(Value::as_str).map(|name| name.trim().to_owned())
 }
 
-fn json(part: &str) -> Option<Value> {
+fn decode_jwt_part(part: &str) -> Option<Value> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
@@ -167,7 +167,7 @@ impl KeySet {
         }
     }
 
-    fn check(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
+    fn verify_jwt_signature(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
         let algorithm = header.get("alg").and_then(Value::as_str).ok_or("the token header has no algorithm (alg)")?;
         let id = header.get("kid").and_then(Value::as_str);
         let mut fitting = self.0.iter().filter(|key| {

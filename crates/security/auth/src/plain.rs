@@ -3,13 +3,13 @@
 use crate::error::AuthError;
 
 /// Builds the client's message.
-pub(crate) fn message(user: &str, password: &str) -> Vec<u8> {
+pub(crate) fn encode_client_message(user: &str, password: &str) -> Vec<u8> {
     format!("\0{user}\0{password}").into_bytes()
 }
 
 /// The parts of a client's message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Message<'a> {
+pub(crate) struct ClientMessage<'a> {
     /// The user that the client wants to act as; empty to act as itself.
     pub(crate) authorization_id: &'a str,
     pub(crate) user: &'a str,
@@ -17,7 +17,7 @@ pub(crate) struct Message<'a> {
 }
 
 /// Parses a message. The error texts match Kafka's.
-pub(crate) fn parse(message: &[u8]) -> Result<Message<'_>, AuthError> {
+pub(crate) fn parse_client_message(message: &[u8]) -> Result<ClientMessage<'_>, AuthError> {
     let text = std::str::from_utf8(message).map_err(|_| "Invalid SASL/PLAIN response: it is not UTF-8".to_owned())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
     let [authorization_id, user, password] = parts[..] else {
@@ -29,19 +29,19 @@ pub(crate) fn parse(message: &[u8]) -> Result<Message<'_>, AuthError> {
     if password.is_empty() {
         return Err("Authentication failed: password not specified".into());
     }
-    Ok(Message { authorization_id, user, password })
+    Ok(ClientMessage { authorization_id, user, password })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Message, message, parse};
+    use super::{ClientMessage, encode_client_message, parse_client_message};
 
     #[test]
     fn plain_message_is_rejected_unless_it_has_three_parts_and_a_password() {
-        let parsed = Message { authorization_id: "", user: "alice", password: "pass word" };
-        assert_eq!(parse(&message("alice", "pass word")), Ok(parsed));
+        let parsed = ClientMessage { authorization_id: "", user: "alice", password: "pass word" };
+        assert_eq!(parse_client_message(&encode_client_message("alice", "pass word")), Ok(parsed));
         for invalid in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {
-            assert!(parse(invalid).is_err(), "{invalid:?}");
+            assert!(parse_client_message(invalid).is_err(), "{invalid:?}");
         }
     }
 }

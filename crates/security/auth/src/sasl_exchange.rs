@@ -15,7 +15,7 @@ pub trait CredentialStore {
     fn is_password(&self, user: &str, password: &Secret) -> bool;
 
     /// Returns a user's SCRAM credential.
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
     /// Returns the owner, credential and expiration time of a currently valid delegation token.
     fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)>;
@@ -35,7 +35,7 @@ pub trait CredentialStore {
 
 /// The identity of an authenticated client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Authenticated {
+pub struct AuthenticatedClient {
     /// The user's name.
     pub user: String,
     /// When the credential expires, in ms since the Unix epoch; `None` if it never does.
@@ -58,7 +58,7 @@ impl AuthenticationFailure {
         Self { message: message.into(), detail: None }
     }
 
-    fn credentials(mechanism: Mechanism, detail: Option<String>) -> Self {
+    fn invalid_credentials(mechanism: Mechanism, detail: Option<String>) -> Self {
         let message = format!(
             "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
         );
@@ -72,7 +72,7 @@ pub enum SaslStep {
     /// The client must send another message.
     Continue(Vec<u8>),
     /// Authentication succeeded.
-    Done(Vec<u8>, Authenticated),
+    Done(Vec<u8>, AuthenticatedClient),
 }
 
 /// The server side of a SASL exchange.
@@ -87,7 +87,7 @@ pub struct SaslServer {
 #[derive(Debug)]
 enum State {
     Initial,
-    ChallengeSent(Box<ScramChallenge>, Authenticated),
+    ChallengeSent(Box<ScramChallenge>, AuthenticatedClient),
     /// The client's token was rejected, and the client has yet to acknowledge the error (RFC 7628).
     BearerRejected(String),
 }
@@ -124,9 +124,9 @@ impl SaslServer {
                 None if challenge.is_from_old_librdkafka(message) => {
                     let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
                         Kafka 4 and by this node: upgrade the client";
-                    Err(AuthenticationFailure::credentials(mechanism, Some(reason.to_owned())))
+                    Err(AuthenticationFailure::invalid_credentials(mechanism, Some(reason.to_owned())))
                 }
-                None => Err(AuthenticationFailure::credentials(mechanism, None)),
+                None => Err(AuthenticationFailure::invalid_credentials(mechanism, None)),
             },
             (State::BearerRejected(reason), mechanism) => Err(AuthenticationFailure {
                 message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
@@ -150,11 +150,13 @@ impl SaslServer {
             Some(user) => ClientFirst::parse_for_user(user, message),
         };
         let first = first.ok_or_else(|| {
-            AuthenticationFailure::credentials(self.mechanism, Some("malformed SCRAM client message".into()))
+            AuthenticationFailure::invalid_credentials(self.mechanism, Some("malformed SCRAM client message".into()))
         })?;
         let found = match first.is_token {
             true => accounts.delegation_token(hash, &first.user).map(|(owner, key, ends)| (owner, key, Some(ends))),
-            false => accounts.scram(hash, &first.user).map(|credential| (first.user.clone(), credential, None)),
+            false => {
+                accounts.scram_credential(hash, &first.user).map(|credential| (first.user.clone(), credential, None))
+            }
         };
         let (user, credential, credential_expiry_ms) = found.unwrap_or_else(|| {
             (first.user.clone(), ScramCredential::for_unknown_user(hash, &first.user, accounts.node_secret()), None)
@@ -164,9 +166,9 @@ impl SaslServer {
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
-        let authenticated = Authenticated { user, credential_expiry_ms, via_delegation_token: first.is_token };
+        let authenticated = AuthenticatedClient { user, credential_expiry_ms, via_delegation_token: first.is_token };
         let challenge = ScramChallenge::new(hash, credential, first, &accounts.new_nonce());
-        let message = challenge.message().to_vec();
+        let message = challenge.server_first_message().to_vec();
         self.state = State::ChallengeSent(Box::new(challenge), authenticated);
         Ok(SaslStep::Continue(message))
     }
@@ -177,7 +179,10 @@ impl SaslServer {
         accounts: &dyn CredentialStore,
     ) -> Result<SaslStep, AuthenticationFailure> {
         let first = oauth_bearer::parse_message(message).ok_or_else(|| {
-            AuthenticationFailure::credentials(self.mechanism, Some("malformed OAUTHBEARER client message".into()))
+            AuthenticationFailure::invalid_credentials(
+                self.mechanism,
+                Some("malformed OAUTHBEARER client message".into()),
+            )
         })?;
         match accounts.validate_bearer_token(first.token) {
             Ok(token) if !first.authorization_id.is_empty() && first.authorization_id != token.principal => {
@@ -187,7 +192,7 @@ impl SaslServer {
             }
             Ok(BearerToken { principal: user, expires_at_ms }) => Ok(SaslStep::Done(
                 Vec::new(),
-                Authenticated { user, credential_expiry_ms: Some(expires_at_ms), via_delegation_token: false },
+                AuthenticatedClient { user, credential_expiry_ms: Some(expires_at_ms), via_delegation_token: false },
             )),
             Err(reason) => {
                 self.state = State::BearerRejected(reason.into());
@@ -204,14 +209,14 @@ impl AuthenticationFailure {
         if message == oauth_bearer::ERROR_ACK {
             self
         } else {
-            AuthenticationFailure::credentials(mechanism, self.detail)
+            AuthenticationFailure::invalid_credentials(mechanism, self.detail)
         }
     }
 }
 
 fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
-    let plain::Message { authorization_id, user, password } =
-        plain::parse(message).map_err(AuthenticationFailure::with_message)?;
+    let plain::ClientMessage { authorization_id, user, password } =
+        plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
     // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (S26 in
     // `docs/internals/attacks.md`).
     if !accounts.is_password(user, &Secret::new(password)) {
@@ -224,7 +229,7 @@ fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<
     }
     Ok(SaslStep::Done(
         Vec::new(),
-        Authenticated { user: user.to_owned(), credential_expiry_ms: None, via_delegation_token: false },
+        AuthenticatedClient { user: user.to_owned(), credential_expiry_ms: None, via_delegation_token: false },
     ))
 }
 
@@ -263,13 +268,13 @@ impl SaslClient {
     pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<SaslClient, AuthError> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
-                ClientState::SingleMessage(plain::message(user, password.expose_secret()))
+                ClientState::SingleMessage(plain::encode_client_message(user, password.expose_secret()))
             }
             (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
                 ClientState::Scram(Client::new(hash, user, password, *is_token, nonce))
             }
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
-                ClientState::SingleMessage(oauth_bearer::message(token.expose_secret()))
+                ClientState::SingleMessage(oauth_bearer::initial_response(token.expose_secret()))
             }
             (Mechanism::OauthBearer, Credentials::Password { .. }) => {
                 return Err("OAUTHBEARER requires a token, but a username and password were given".into());

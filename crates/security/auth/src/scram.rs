@@ -48,7 +48,7 @@ impl ScramHash {
         }
     }
 
-    const fn hmac(self) -> hmac::Algorithm {
+    const fn hmac_algorithm(self) -> hmac::Algorithm {
         match self {
             ScramHash::Sha256 => hmac::HMAC_SHA256,
             ScramHash::Sha512 => hmac::HMAC_SHA512,
@@ -56,7 +56,7 @@ impl ScramHash {
     }
 
     fn compute_hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(self.hmac(), key), text).as_ref().to_vec()
+        hmac::sign(&hmac::Key::new(self.hmac_algorithm(), key), text).as_ref().to_vec()
     }
 
     fn digest(self, bytes: &[u8]) -> Vec<u8> {
@@ -165,10 +165,10 @@ impl ClientFirst {
         let (authorization_id, bare) = text.strip_prefix("n,")?.split_once(',')?;
         let authorization_id = match authorization_id {
             "" => String::new(),
-            named => unescape(named.strip_prefix("a=")?)?,
+            named => unescape_username(named.strip_prefix("a=")?)?,
         };
         let mut parts = bare.split(',');
-        let user = unescape(parts.next()?.strip_prefix("n=")?)?;
+        let user = unescape_username(parts.next()?.strip_prefix("n=")?)?;
         let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
         if user.is_empty() {
             return None;
@@ -205,7 +205,7 @@ impl ScramChallenge {
     }
 
     /// Returns the server-first message.
-    pub(crate) fn message(&self) -> &[u8] {
+    pub(crate) fn server_first_message(&self) -> &[u8] {
         self.message.as_bytes()
     }
 
@@ -251,7 +251,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(hash: ScramHash, user: &str, password: &crate::Secret, is_token: bool, nonce: &str) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
-        let client_first_bare = format!("n={},r={nonce}{extension}", escape(user));
+        let client_first_bare = format!("n={},r={nonce}{extension}", escape_username(user));
         Self {
             hash,
             password: password.clone(),
@@ -321,12 +321,12 @@ fn is_valid_nonce(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn escape(name: &str) -> String {
+fn escape_username(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
 /// Unescapes a SCRAM username. Returns `None` if an equals sign does not start `=2C` or `=3D`.
-fn unescape(name: &str) -> Option<String> {
+fn unescape_username(name: &str) -> Option<String> {
     let plain = name.replace("=2C", ",").replace("=3D", "\0");
     (!plain.contains('=') && !name.contains('\0')).then(|| plain.replace('\0', "="))
 }

@@ -257,7 +257,7 @@ impl Acl {
     ///
     /// # Errors
     /// Returns INVALID_REQUEST with the same message as Kafka's controller.
-    pub fn check(&self) -> Result<(), ApiError> {
+    pub fn validate(&self) -> Result<(), ApiError> {
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         if self.resource_type == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
             return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
@@ -272,7 +272,7 @@ impl Acl {
                 self.principal
             ));
         }
-        Host::check(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
+        Host::validate(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns whether the host is a CIDR range, which Kafka supports from metadata.version 4.4-IV1.

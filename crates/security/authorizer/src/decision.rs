@@ -28,7 +28,7 @@ impl SuperUsers {
         Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
     }
 
-    fn has(&self, principal: Principal<'_>) -> bool {
+    fn contains(&self, principal: Principal<'_>) -> bool {
         self.0.iter().any(|one| Principal::parse(one) == Some(principal))
     }
 }
@@ -102,7 +102,7 @@ impl Authorizer {
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
     #[must_use]
     pub fn authorize<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
-        if self.super_users.has(action.principal) {
+        if self.super_users.contains(action.principal) {
             return AuthorizationResult { is_allowed: true, reason: AuthorizationReason::SuperUser };
         }
         let (mut has_acl, mut allowing) = (false, None);
@@ -143,7 +143,7 @@ impl Authorizer {
 
     /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).
     #[must_use]
-    pub fn operations(&self, principal: Principal<'_>, host: IpAddr, resource: Resource<'_>) -> i32 {
+    pub fn authorized_operations(&self, principal: Principal<'_>, host: IpAddr, resource: Resource<'_>) -> i32 {
         let all = resource.resource_type.operations().iter();
         let allowed = all.filter(|operation| {
             self.authorize(&Action { principal, host, operation: **operation, resource }).is_allowed
@@ -156,7 +156,8 @@ impl Authorizer {
 fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
     let is_implied = acl.permission == Permission::Allow && implies(acl.operation, action.operation);
-    (acl.operation == Operation::All || acl.operation == action.operation || is_implied) && rule.host.has(action.host)
+    (acl.operation == Operation::All || acl.operation == action.operation || is_implied)
+        && rule.host.matches(action.host)
 }
 
 /// Returns whether an ALLOW ACL for `granted` also allows `requested`, as READ allows DESCRIBE. Such implications do
@@ -175,7 +176,7 @@ impl Index {
     /// Returns whether at least one ALLOW ACL covers a resource name that no DENY ACL covers.
     fn allows_any(&self, action: &Action<'_>) -> bool {
         let rules = self
-            .all
+            .all_rules
             .rules_for(action.principal)
             .filter(|rule| rule_matches_exactly(rule, action))
             .map(|rule| &*rule.acl);
@@ -184,8 +185,8 @@ impl Index {
         if denials.iter().any(|acl| is_every(acl)) {
             return false;
         }
-        let literal: BTreeSet<&str> = names(&denials, Pattern::Literal);
-        let prefixed: BTreeSet<&str> = names(&denials, Pattern::Prefixed);
+        let literal: BTreeSet<&str> = resource_names(&denials, Pattern::Literal);
+        let prefixed: BTreeSet<&str> = resource_names(&denials, Pattern::Prefixed);
         permissions.into_iter().any(|acl| {
             let is_denied = (acl.pattern == Pattern::Literal && literal.contains(&*acl.name))
                 || prefixed.iter().any(|prefix| acl.name.starts_with(prefix));
@@ -198,9 +199,9 @@ impl Index {
 /// not count: READ does not match DESCRIBE.
 fn rule_matches_exactly(rule: &AclRule, action: &Action<'_>) -> bool {
     let operation = rule.acl.operation;
-    (operation == Operation::All || operation == action.operation) && rule.host.has(action.host)
+    (operation == Operation::All || operation == action.operation) && rule.host.matches(action.host)
 }
 
-fn names<'a>(acls: &[&'a Acl], pattern: Pattern) -> BTreeSet<&'a str> {
+fn resource_names<'a>(acls: &[&'a Acl], pattern: Pattern) -> BTreeSet<&'a str> {
     acls.iter().filter(|acl| acl.pattern == pattern).map(|acl| &*acl.name).collect()
 }

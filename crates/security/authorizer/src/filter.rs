@@ -70,9 +70,9 @@ impl Filter {
     /// permission; the strings are the resource name, principal and host. Returns `None` if a code is unknown.
     #[must_use]
     pub fn from_codes(codes: [i8; 4], [name, principal, host]: [Option<Box<str>>; 3]) -> Option<Self> {
-        const ANY: i8 = 1;
+        const ANY_CODE: i8 = 1;
         fn decode_filter_code<T>(code: i8, word: fn(i8) -> Option<T>) -> Option<Option<T>> {
-            if code == ANY { Some(None) } else { word(code).map(Some) }
+            if code == ANY_CODE { Some(None) } else { word(code).map(Some) }
         }
         let [kind, pattern, operation, permission] = codes;
         Some(Self {
@@ -88,16 +88,16 @@ impl Filter {
 
     /// Returns whether the filter matches this ACL.
     #[must_use]
-    pub fn has(&self, acl: &Acl) -> bool {
-        fn is<T: PartialEq>(expected: Option<&T>, value: &T) -> bool {
+    pub fn matches(&self, acl: &Acl) -> bool {
+        fn matches_if_set<T: PartialEq>(expected: Option<&T>, value: &T) -> bool {
             expected.is_none_or(|expected| expected == value)
         }
-        is(self.resource_type.as_ref(), &acl.resource_type)
+        matches_if_set(self.resource_type.as_ref(), &acl.resource_type)
             && self.has_name(acl)
-            && is(self.principal.as_ref(), &acl.principal)
-            && is(self.host.as_ref(), &acl.host)
-            && is(self.operation.as_ref(), &acl.operation)
-            && is(self.permission.as_ref(), &acl.permission)
+            && matches_if_set(self.principal.as_ref(), &acl.principal)
+            && matches_if_set(self.host.as_ref(), &acl.host)
+            && matches_if_set(self.operation.as_ref(), &acl.operation)
+            && matches_if_set(self.permission.as_ref(), &acl.permission)
     }
 
     fn has_name(&self, acl: &Acl) -> bool {

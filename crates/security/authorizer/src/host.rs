@@ -30,7 +30,7 @@ impl Host {
             return Host::Wildcard;
         }
         if let Some((address, bits)) = text.split_once('/') {
-            return range(address, bits).unwrap_or(Host::Unmatchable);
+            return parse_cidr_range(address, bits).unwrap_or(Host::Unmatchable);
         }
         match text.parse::<IpAddr>() {
             // As in Java, a client with an IPv4-mapped IPv6 address is identified by its IPv4 address.
@@ -40,7 +40,7 @@ impl Host {
     }
 
     /// Rejects an empty host and malformed CIDR notation, as Kafka 4.4.0 does.
-    pub(crate) fn check(text: &str) -> Result<(), ConfigError> {
+    pub(crate) fn validate(text: &str) -> Result<(), ConfigError> {
         match Host::parse(text) {
             Host::Unmatchable if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
             Host::Unmatchable if text.contains('/') => {
@@ -52,25 +52,25 @@ impl Host {
     }
 
     /// Returns whether this host matches `address`, which must be in canonical form.
-    pub(crate) fn has(self, address: IpAddr) -> bool {
+    pub(crate) fn matches(self, address: IpAddr) -> bool {
         match self {
             Host::Wildcard => true,
             Host::Address(one) => one == address,
             Host::Range { base, prefix_len, is_v4 } => {
-                is_v4 == address.is_ipv4() && masked(address_bits(address), prefix_len) == base
+                is_v4 == address.is_ipv4() && mask_to_prefix(address_bits(address), prefix_len) == base
             }
             Host::Unmatchable => false,
         }
     }
 }
 
-fn range(address: &str, prefix_len: &str) -> Option<Host> {
+fn parse_cidr_range(address: &str, prefix_len: &str) -> Option<Host> {
     let address: IpAddr = address.parse().ok().filter(|address: &IpAddr| address.to_canonical() == *address)?;
     let is_number = !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
     let prefix_len: u8 = prefix_len.parse().ok().filter(|_| is_number)?;
     let is_v4 = address.is_ipv4();
     (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| Host::Range {
-        base: masked(address_bits(address), prefix_len),
+        base: mask_to_prefix(address_bits(address), prefix_len),
         prefix_len,
         is_v4,
     })
@@ -83,7 +83,7 @@ fn address_bits(address: IpAddr) -> u128 {
     }
 }
 
-fn masked(address: u128, bits: u8) -> u128 {
+fn mask_to_prefix(address: u128, bits: u8) -> u128 {
     address & u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0)
 }
 
@@ -91,29 +91,33 @@ fn masked(address: u128, bits: u8) -> u128 {
 mod tests {
     use super::Host;
 
-    fn has(host: &str, address: &str) -> bool {
-        Host::parse(host).has(address.parse().expect("the address should parse"))
+    fn host_matches(host: &str, address: &str) -> bool {
+        Host::parse(host).matches(address.parse().expect("the address should parse"))
     }
 
     #[test]
     fn cidr_range_matches_addresses_with_its_prefix() {
-        assert!(has("10.0.0.0/8", "10.1.2.3") && !has("10.0.0.0/8", "11.0.0.0"));
-        assert!(has("10.1.2.3/8", "10.9.9.9"), "bits after the prefix should be accepted and ignored");
-        assert!(has("10.1.2.3/32", "10.1.2.3") && !has("10.1.2.3/32", "10.1.2.2"));
+        assert!(host_matches("10.0.0.0/8", "10.1.2.3") && !host_matches("10.0.0.0/8", "11.0.0.0"));
+        assert!(host_matches("10.1.2.3/8", "10.9.9.9"), "bits after the prefix should be accepted and ignored");
+        assert!(host_matches("10.1.2.3/32", "10.1.2.3") && !host_matches("10.1.2.3/32", "10.1.2.2"));
         assert!(
-            has("0.0.0.0/0", "255.1.1.1") && !has("0.0.0.0/0", "::1"),
+            host_matches("0.0.0.0/0", "255.1.1.1") && !host_matches("0.0.0.0/0", "::1"),
             "a range should match only its own address family"
         );
-        assert!(has("fd00::/8", "fd12::1") && !has("fd00::/8", "fe80::1") && has("::/0", "fe80::1"));
+        assert!(
+            host_matches("fd00::/8", "fd12::1")
+                && !host_matches("fd00::/8", "fe80::1")
+                && host_matches("::/0", "fe80::1")
+        );
     }
 
     #[test]
     fn acl_host_name_is_accepted_but_never_matches_as_in_kafka() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
-            assert_eq!((Host::parse(host), Host::check(host)), (Host::Unmatchable, Ok(())), "{host}");
+            assert_eq!((Host::parse(host), Host::validate(host)), (Host::Unmatchable, Ok(())), "{host}");
         }
         for host in ["", "10.0.0.0/33", "10.0.0.0/", "10.0.0.0/+8", "a/8", "*/8", "::/129", "::ffff:10.0.0.0/104"] {
-            assert!(Host::check(host).is_err(), "{host}");
+            assert!(Host::validate(host).is_err(), "{host}");
         }
     }
 }

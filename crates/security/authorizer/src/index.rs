@@ -45,7 +45,7 @@ impl RulesByPrincipal {
 struct PrefixRules {
     prefix: Box<str>,
     /// The index of the longest other prefix in the sorted list that is itself a prefix of this entry's prefix.
-    parent_prefix: Option<usize>,
+    parent_prefix_index: Option<usize>,
     rules: RulesByPrincipal,
 }
 
@@ -53,12 +53,12 @@ struct PrefixRules {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     /// All rules, regardless of pattern.
-    pub(crate) all: RulesByPrincipal,
-    literal: HashMap<Box<str>, RulesByPrincipal>,
+    pub(crate) all_rules: RulesByPrincipal,
+    literal_rules: HashMap<Box<str>, RulesByPrincipal>,
     /// The rules of the resource `*`.
-    wildcard: Option<RulesByPrincipal>,
+    wildcard_rules: Option<RulesByPrincipal>,
     /// The prefixed rules, sorted by prefix.
-    prefixed: Vec<PrefixRules>,
+    prefixed_rules: Vec<PrefixRules>,
 }
 
 impl Index {
@@ -66,16 +66,17 @@ impl Index {
         let mut index = Index::default();
         let mut prefixes: BTreeMap<&str, RulesByPrincipal> = BTreeMap::new();
         for acl in acls {
-            index.all.add(acl);
+            index.all_rules.add(acl);
             match acl.pattern {
                 Pattern::Prefixed => prefixes.entry(&acl.name).or_default().add(acl),
-                Pattern::Literal if *acl.name == *"*" => index.wildcard.get_or_insert_default().add(acl),
-                Pattern::Literal => index.literal.entry(acl.name.clone()).or_default().add(acl),
+                Pattern::Literal if *acl.name == *"*" => index.wildcard_rules.get_or_insert_default().add(acl),
+                Pattern::Literal => index.literal_rules.entry(acl.name.clone()).or_default().add(acl),
             }
         }
         for (prefix, rules) in prefixes {
-            let parent_prefix = longest_prefix(&index.prefixed, index.prefixed.len().checked_sub(1), prefix);
-            index.prefixed.push(PrefixRules { prefix: prefix.into(), parent_prefix, rules });
+            let parent_prefix_index =
+                longest_prefix(&index.prefixed_rules, index.prefixed_rules.len().checked_sub(1), prefix);
+            index.prefixed_rules.push(PrefixRules { prefix: prefix.into(), parent_prefix_index, rules });
         }
         index
     }
@@ -85,24 +86,24 @@ impl Index {
         // Find the last prefix that sorts at or before `name`. The longest matching prefix is either that entry or a
         // prefix of that entry, because every string that sorts between a prefix of `name` and `name` itself also
         // starts with that prefix.
-        let last = self.prefixed.partition_point(|known| *known.prefix <= *name).checked_sub(1);
-        let mut at = longest_prefix(&self.prefixed, last, name);
+        let last = self.prefixed_rules.partition_point(|known| *known.prefix <= *name).checked_sub(1);
+        let mut at = longest_prefix(&self.prefixed_rules, last, name);
         let prefixed = std::iter::from_fn(move || {
-            let found = &self.prefixed[at?];
-            at = found.parent_prefix;
+            let found = &self.prefixed_rules[at?];
+            at = found.parent_prefix_index;
             Some(&found.rules)
         });
-        self.literal.get(name).into_iter().chain(prefixed).chain(&self.wildcard)
+        self.literal_rules.get(name).into_iter().chain(prefixed).chain(&self.wildcard_rules)
     }
 }
 
-/// Returns the index of the longest prefix of `name`, following `parent_prefix` links from `at`.
+/// Returns the index of the longest prefix of `name`, following `parent_prefix_index` links from `at`.
 fn longest_prefix(prefixed: &[PrefixRules], mut at: Option<usize>, name: &str) -> Option<usize> {
     while let Some(index) = at {
         if name.starts_with(&*prefixed[index].prefix) {
             return at;
         }
-        at = prefixed[index].parent_prefix;
+        at = prefixed[index].parent_prefix_index;
     }
     None
 }

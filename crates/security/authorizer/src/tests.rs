@@ -167,7 +167,7 @@ fn idempotent_producer_needs_write_access_to_some_topic() {
 fn authorized_operations_depend_on_resource_type() {
     let principal = |text| Principal::parse(text).expect("the principal should parse");
     let authorizer = authorizer_with(&["allow User:alice ALTER topic orders"]);
-    let operations_for = |user, resource| authorizer.operations(principal(user), HOST, resource);
+    let operations_for = |user, resource| authorizer.authorized_operations(principal(user), HOST, resource);
     assert_eq!(operations_for(ALICE, Resource::topic("orders")), (1 << 7) | (1 << 8));
     assert_eq!(operations_for("User:admin", Resource::topic("orders")), 3576);
     assert_eq!(operations_for("User:admin", Resource::CLUSTER), 8096);
@@ -185,21 +185,21 @@ fn filters_match_as_in_kafka() {
         .collect();
     let selected = |pattern, name: &str| {
         let filter = Filter { name: Some(name.into()), pattern, ..Filter::MATCH_ALL };
-        acls.iter().filter(|acl| filter.has(acl)).map(|acl| &*acl.name).collect::<Vec<_>>()
+        acls.iter().filter(|acl| filter.matches(acl)).map(|acl| &*acl.name).collect::<Vec<_>>()
     };
     assert_eq!(selected(PatternFilter::Match, "orders"), ["orders", "ord", "*"]);
     assert_eq!(selected(PatternFilter::Any, "ord"), ["ord"]);
     assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "ord"), [""; 0]);
     assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "*"), ["*"]);
     let ranged = Acl { host: "10.0.0.0/8".into(), ..acls[0].clone() };
-    let by_host = |host: &str| Filter { host: Some(host.into()), ..Filter::MATCH_ALL }.has(&ranged);
+    let by_host = |host: &str| Filter { host: Some(host.into()), ..Filter::MATCH_ALL }.matches(&ranged);
     assert!(by_host("10.0.0.0/8") && !by_host("10.1.2.3"), "hosts are compared as text");
 }
 
 #[test]
 fn new_acl_with_invalid_name_principal_or_host_is_rejected() {
     let valid = acl("allow User:alice READ topic orders");
-    assert_eq!(valid.check(), Ok(()));
+    assert_eq!(valid.validate(), Ok(()));
     let rejected = [
         Acl { name: "".into(), ..valid.clone() },
         Acl { principal: "alice".into(), ..valid.clone() },
@@ -207,7 +207,7 @@ fn new_acl_with_invalid_name_principal_or_host_is_rejected() {
         Acl { host: "10.0.0.0/99".into(), ..valid },
     ];
     for acl in rejected {
-        assert!(acl.check().is_err(), "{acl}");
+        assert!(acl.validate().is_err(), "{acl}");
     }
 }
 

@@ -25,7 +25,7 @@ pub struct QuotaBudget {
     /// restored only while the client is idle.
     burst_credit: f64,
     /// The amount borrowed and not yet repaid.
-    borrowed: f64,
+    borrowed_credit: f64,
     last_refill: Monotonic,
     /// The estimated time at which the budget is full again.
     full_at: Monotonic,
@@ -36,36 +36,36 @@ impl QuotaBudget {
     /// `span`.
     #[must_use]
     pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
-        let (most, burst_credit) = limits(span, quota);
-        Self { balance: most, burst_credit, borrowed: 0.0, last_refill: now, full_at: now }
+        let (most, burst_credit) = max_balance_and_credit(span, quota);
+        Self { balance: most, burst_credit, borrowed_credit: 0.0, last_refill: now, full_at: now }
     }
 
     /// Spends an amount of any size and returns the throttle time.
     pub fn spend(&mut self, now: Monotonic, span: Duration, quota: f64, amount: f64) -> Duration {
-        let (most, credit_max) = limits(span, quota);
+        let (most, credit_max) = max_balance_and_credit(span, quota);
         self.refill(quota * now.since(self.last_refill).as_secs_f64(), most, credit_max);
         self.last_refill = now;
         self.balance -= amount;
         if self.balance < 0.0 && amount > most {
             let borrowed = std::mem::take(&mut self.burst_credit).min(-self.balance);
-            self.borrowed += borrowed;
+            self.borrowed_credit += borrowed;
             self.balance += borrowed;
         }
-        let missing = (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed;
-        self.full_at = now.plus(seconds(missing / quota));
-        if self.balance >= 0.0 { Duration::ZERO } else { seconds(-self.balance / quota) }
+        let missing = (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
+        self.full_at = now.plus(duration_from_seconds(missing / quota));
+        if self.balance >= 0.0 { Duration::ZERO } else { duration_from_seconds(-self.balance / quota) }
     }
 
     fn refill(&mut self, earned: f64, most: f64, credit_max: f64) {
-        let repaid = self.borrowed.min(earned * REPAYMENT_FRACTION);
-        self.borrowed -= repaid;
+        let repaid = self.borrowed_credit.min(earned * REPAYMENT_FRACTION);
+        self.borrowed_credit -= repaid;
         self.balance += earned - repaid;
         // A balance above the maximum means that the client has been idle. The excess first repays the borrowed amount
         // and then restores the burst credit.
         let spare = (self.balance - most).max(0.0);
         self.balance -= spare;
-        let repaid = self.borrowed.min(spare);
-        self.borrowed -= repaid;
+        let repaid = self.borrowed_credit.min(spare);
+        self.borrowed_credit -= repaid;
         self.burst_credit = (self.burst_credit + spare - repaid).min(credit_max);
     }
 
@@ -77,13 +77,13 @@ impl QuotaBudget {
 }
 
 /// Returns the maximum balance and the maximum credit.
-fn limits(span: Duration, quota: f64) -> (f64, f64) {
+fn max_balance_and_credit(span: Duration, quota: f64) -> (f64, f64) {
     let at_hand = MAX_BALANCE_DURATION.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
 }
 
 /// Converts seconds to a duration, saturating on infinity.
-pub(crate) fn seconds(seconds: f64) -> Duration {
+pub(crate) fn duration_from_seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }
 
@@ -93,8 +93,8 @@ mod tests {
     use std::time::Duration;
     use types::Monotonic;
 
-    const SPAN: Duration = Duration::from_secs(10);
-    const QUOTA: f64 = 1_000.0;
+    const WINDOW_DURATION: Duration = Duration::from_secs(10);
+    const QUOTA_PER_SECOND: f64 = 1_000.0;
 
     fn at_ms(ms: i64) -> Monotonic {
         Monotonic(0).plus_millis(ms)
@@ -103,12 +103,13 @@ mod tests {
     /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
     /// idles for `idle_ms` starting at `idle_at`.
     fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
-        let (mut budget, mut now_ms, mut sums) = (QuotaBudget::new_full(at_ms(0), SPAN, QUOTA), 0, vec![0.0; 400]);
+        let (mut budget, mut now_ms, mut sums) =
+            (QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND), 0, vec![0.0; 400]);
         while let Some(sum) =
             sums.get_mut(usize::try_from(now_ms / 1_000).expect("the second index should fit in usize"))
         {
             *sum += amount;
-            let wait = budget.spend(at_ms(now_ms), SPAN, QUOTA, amount);
+            let wait = budget.spend(at_ms(now_ms), WINDOW_DURATION, QUOTA_PER_SECOND, amount);
             let before = now_ms;
             now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             if before < idle_at && now_ms >= idle_at {
@@ -159,26 +160,26 @@ mod tests {
     /// Observed in Kafka 4.4.0: at 1,000 bytes per second, one request of 100,122 bytes is throttled for 90,122 ms.
     #[test]
     fn large_request_may_borrow_ten_seconds_of_quota_as_in_kafka() {
-        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, QUOTA);
-        assert_eq!(budget.spend(at_ms(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
+        let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND);
+        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 100_122.0).as_millis(), 90_122);
         // The burst credit is now used up, so the next large request is throttled. The credit returns after the client
         // has been idle.
-        assert_eq!(budget.spend(at_ms(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
-        assert!(budget.spend(at_ms(200_000), SPAN, QUOTA, 10_000.0).is_zero());
+        assert_eq!(budget.spend(at_ms(91_000), WINDOW_DURATION, QUOTA_PER_SECOND, 2_000.0).as_secs(), 10);
+        assert!(budget.spend(at_ms(200_000), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0).is_zero());
     }
 
     #[test]
     fn zero_quota_throttles_indefinitely() {
-        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, 0.0);
-        assert_eq!(budget.spend(at_ms(0), SPAN, 0.0, 1.0), Duration::MAX);
-        assert_eq!(budget.spend(at_ms(1_000), SPAN, 10.0, 0.0), Duration::ZERO);
+        let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, 0.0);
+        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, 0.0, 1.0), Duration::MAX);
+        assert_eq!(budget.spend(at_ms(1_000), WINDOW_DURATION, 10.0, 0.0), Duration::ZERO);
     }
 
     #[test]
     fn budget_is_full_again_after_complete_refill() {
-        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, QUOTA);
-        assert!(budget.spend(at_ms(0), SPAN, QUOTA, 10_000.0).is_zero());
-        assert_eq!(budget.spend(at_ms(0), SPAN, QUOTA, 500.0).as_millis(), 500);
+        let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND);
+        assert!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0).is_zero());
+        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 500.0).as_millis(), 500);
         assert!(!budget.is_full(at_ms(19_000)) && budget.is_full(at_ms(20_000)));
     }
 }

@@ -112,7 +112,7 @@ mod tests {
 
     const WINDOW: Window = Window { num_samples: 11, sample_ms: 1_000 };
 
-    fn meters(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
+    fn meters_with_quota(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
         let entity: Entity = entity.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect();
         let mut table = Table::default();
         table.set(&entity, "producer_byte_rate", 100.0);
@@ -124,7 +124,7 @@ mod tests {
     /// Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
     fn all_client_ids_of_a_user_share_the_user_quota() {
-        let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
+        let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
         let mut produce = |client: &str| meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", client, 600.0);
         assert!(produce("one").is_zero());
         assert!(!produce("two").is_zero());
@@ -135,7 +135,7 @@ mod tests {
     /// ms.
     #[test]
     fn throttle_time_for_one_large_request_matches_kafka() {
-        let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
+        let mut meters = meters_with_quota(&[(EntityKind::User, Some("ann"))]);
         let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", "one", 10_012.2);
         assert_eq!(wait.as_millis(), 90_122);
     }
@@ -143,7 +143,7 @@ mod tests {
     /// Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
     fn clients_beyond_meter_limit_are_throttled_through_one_shared_meter() {
-        let mut meters = meters(&[(EntityKind::ClientId, None)]);
+        let mut meters = meters_with_quota(&[(EntityKind::ClientId, None)]);
         let mut waits = 0;
         for client in 0..MAX_METERS + 10 {
             let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", &client.to_string(), 600.0);

@@ -119,7 +119,7 @@ impl Table {
 
     /// Returns whether any entity has a quota of this type.
     #[must_use]
-    pub fn has(&self, quota: Quota) -> bool {
+    pub fn has_quota_type(&self, quota: Quota) -> bool {
         self.0.contains_key(&quota)
     }
 

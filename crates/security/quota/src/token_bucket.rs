@@ -1,7 +1,7 @@
 //! Token bucket for the controller mutation quota (KIP-599). A client with any tokens left may make a change of any
 //! size, and is throttled afterward.
 
-use crate::budget::seconds;
+use crate::budget::duration_from_seconds;
 use std::time::Duration;
 use types::Monotonic;
 
@@ -27,8 +27,8 @@ impl TokenBucket {
         let most = quota * span.as_secs_f64();
         self.tokens = (self.tokens + earned).min(most);
         self.last_refill = now;
-        self.full_at = now.plus(seconds((most - self.tokens) / quota));
-        if self.tokens >= 0.0 { Duration::ZERO } else { seconds(-self.tokens / quota) }
+        self.full_at = now.plus(duration_from_seconds((most - self.tokens) / quota));
+        if self.tokens >= 0.0 { Duration::ZERO } else { duration_from_seconds(-self.tokens / quota) }
     }
 
     /// Removes tokens. The balance may become negative.
@@ -49,7 +49,7 @@ mod tests {
     use std::time::Duration;
     use types::Monotonic;
 
-    const SPAN: Duration = Duration::from_secs(11);
+    const WINDOW_DURATION: Duration = Duration::from_secs(11);
 
     fn at_ms(ms: i64) -> Monotonic {
         Monotonic(0).plus_millis(ms)
@@ -59,21 +59,21 @@ mod tests {
     /// creation is throttled.
     #[test]
     fn bucket_with_any_tokens_left_allows_a_mutation_of_any_size() {
-        let mut bucket = TokenBucket::new_full(at_ms(0), SPAN, 1.0);
-        assert!(bucket.throttle_time(at_ms(0), SPAN, 1.0).is_zero());
+        let mut bucket = TokenBucket::new_full(at_ms(0), WINDOW_DURATION, 1.0);
+        assert!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 1.0).is_zero());
         bucket.consume(100.0);
-        assert_eq!(bucket.throttle_time(at_ms(0), SPAN, 1.0).as_secs(), 89);
-        assert_eq!(bucket.throttle_time(at_ms(60_000), SPAN, 1.0).as_secs(), 29);
-        assert!(bucket.throttle_time(at_ms(89_000), SPAN, 1.0).is_zero());
+        assert_eq!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 1.0).as_secs(), 89);
+        assert_eq!(bucket.throttle_time(at_ms(60_000), WINDOW_DURATION, 1.0).as_secs(), 29);
+        assert!(bucket.throttle_time(at_ms(89_000), WINDOW_DURATION, 1.0).is_zero());
         assert!(!bucket.is_full(at_ms(89_000)) && bucket.is_full(at_ms(100_000)));
     }
 
     #[test]
     fn zero_quota_throttles_until_the_quota_changes() {
-        let mut bucket = TokenBucket::new_full(at_ms(0), SPAN, 0.0);
-        assert_eq!(bucket.throttle_time(at_ms(0), SPAN, 0.0), Duration::ZERO);
+        let mut bucket = TokenBucket::new_full(at_ms(0), WINDOW_DURATION, 0.0);
+        assert_eq!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 0.0), Duration::ZERO);
         bucket.consume(10.0);
-        assert_eq!(bucket.throttle_time(at_ms(5_000), SPAN, 0.0), Duration::MAX);
-        assert_eq!(bucket.throttle_time(at_ms(5_000), SPAN, 10.0).as_secs(), 1);
+        assert_eq!(bucket.throttle_time(at_ms(5_000), WINDOW_DURATION, 0.0), Duration::MAX);
+        assert_eq!(bucket.throttle_time(at_ms(5_000), WINDOW_DURATION, 10.0).as_secs(), 1);
     }
 }

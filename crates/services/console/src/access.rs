@@ -46,7 +46,7 @@ pub(crate) async fn explain_authorization(ctx: &UserContext, query: &Query) -> H
     let operation = find_by_name(Operation::ALL, needed("operation")?, |one| one.name())?;
     let resource_type = find_by_name(ResourceType::ALL, needed("type")?, |one| one.name())?;
     let name = if resource_type == ResourceType::Cluster { Resource::CLUSTER.name } else { needed("name")? };
-    let host = query.read::<IpAddr>("host")?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    let host = query.get_parsed::<IpAddr>("host")?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     let (authorizer, knows_super_users) = ctx.admin.build_authorizer().await?;
     let action = Action { principal, host, operation, resource: Resource { resource_type, name } };
     let result = authorizer.authorize(&action);

@@ -3,8 +3,8 @@
 //! A request authenticates with a browser session, or with a username and password as sent by `curl -u`. A mutating
 //! request also needs a custom header, which a cross-site page cannot send.
 
-use crate::query::{Query, body};
-use crate::response::{HandlerResult, HttpError, JSON, NDJSON_CONTENT_TYPE, ok};
+use crate::query::{Query, read_json_body};
+use crate::response::{HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok};
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
     Service, UserContext, access, audit, cluster, configs, groups, login, offset_reset, overview, produce, records,
@@ -20,8 +20,8 @@ use tokio::time::Instant;
 /// The CSRF protection header. Mutating requests must include it, with any value.
 const CSRF_HEADER: &str = "x-thalweg-console";
 
-const fn get(path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint::new("GET", path, summary).response("Object", &[JSON])
+const fn get_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
+    Endpoint::new("GET", path, summary).response("Object", &[JSON_CONTENT_TYPE])
 }
 
 const fn lines_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
@@ -29,44 +29,44 @@ const fn lines_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
 }
 
 const fn post_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint::new("POST", path, summary).body("Object", &[JSON]).response("Object", &[JSON])
+    Endpoint::new("POST", path, summary).body("Object", &[JSON_CONTENT_TYPE]).response("Object", &[JSON_CONTENT_TYPE])
 }
 
 #[rustfmt::skip] // one endpoint per line
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    get("/api/session", "Shows the current user and what this console allows"),
+    get_endpoint("/api/session", "Shows the current user and what this console allows"),
     post_endpoint("/api/session", "Logs in, with `user` and `password`"),
     Endpoint::new("DELETE", "/api/session", "Logs out"),
-    get("/api/logins", "Lists the available login methods"),
+    get_endpoint("/api/logins", "Lists the available login methods"),
     Endpoint::new("GET", "/api/login", "Redirects the browser to the identity provider, and then to the page `then`").query(&["then"]),
     Endpoint::new("GET", "/api/login/done", "Handles the identity provider's callback").query(&["state", "code", "error", "error_description"]),
-    get("/api/overview", "Lists problems that need attention, each with a suggested action"),
-    get("/api/topics", "Lists topics"),
+    get_endpoint("/api/overview", "Lists problems that need attention, each with a suggested action"),
+    get_endpoint("/api/topics", "Lists topics"),
     post_endpoint("/api/topics", "Creates a topic from `name`, `partitions`, `replicas` and `configs`"),
-    get("/api/record-counts", "Shows the current record counts of topics").query(&["topic"]),
-    get("/api/sizes", "Shows the size of every topic in bytes"),
-    get("/api/topics/{topic}", "Shows a topic with its partitions"),
+    get_endpoint("/api/record-counts", "Shows the current record counts of topics").query(&["topic"]),
+    get_endpoint("/api/sizes", "Shows the size of every topic in bytes"),
+    get_endpoint("/api/topics/{topic}", "Shows a topic with its partitions"),
     Endpoint::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
-    get("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
+    get_endpoint("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
     post_endpoint("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"),
     lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
-    get("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
+    get_endpoint("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
     post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the record `like`"),
     lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
     post_endpoint("/api/topics/{topic}/redrive", "Sends dead-letter records back to their source topics, or previews their destinations"),
-    get("/api/groups", "Lists groups with their lag"),
-    get("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").query(&["since:integer", "topic"]),
+    get_endpoint("/api/groups", "Lists groups with their lag"),
+    get_endpoint("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").query(&["since:integer", "topic"]),
     post_endpoint("/api/groups/{group}/plan", "Previews an offset reset without applying it"),
     post_endpoint("/api/groups/{group}/offsets", "Resets offsets according to a plan"),
     Endpoint::new("DELETE", "/api/groups/{group}", "Deletes an empty group"),
     lines_endpoint("/api/sql", "Runs a read-only SQL statement").query(&["statement"]),
-    get("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
-    get("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").query(&["drain:integer"]),
+    get_endpoint("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
+    get_endpoint("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").query(&["drain:integer"]),
     post_endpoint("/api/cluster/moves", "Reassigns replicas according to a plan"),
-    get("/api/access", "Lists users, ACLs and quotas"),
-    get("/api/access/audit", "Shows the latest entries of the node's audit log").query(&["text", "limit:integer"]),
-    get("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").query(&["principal", "host", "operation", "type", "name"]),
-    get("/api/openapi.json", "Shows this document"),
+    get_endpoint("/api/access", "Lists users, ACLs and quotas"),
+    get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").query(&["text", "limit:integer"]),
+    get_endpoint("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").query(&["principal", "host", "operation", "type", "name"]),
+    get_endpoint("/api/openapi.json", "Shows this document"),
 ];
 
 /// Returns whether a non-GET endpoint leaves the cluster unchanged.
@@ -127,7 +127,7 @@ fn check_request(service: &Service, path: &[&str], request: &Request) -> Result<
 async fn credentials(service: &Service, request: &Request) -> Result<Option<Credentials>, HttpError> {
     let named = match request.cookie(SESSION_COOKIE) {
         Some(name) => {
-            login::renew(service, name).await;
+            login::refresh_session_token(service, name).await;
             service.sessions.borrow_mut().credentials(Instant::now(), name)
         }
         None => None,
@@ -150,7 +150,7 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Ha
         _ => {}
     }
     let credentials = credentials(service, &request).await?;
-    let user = service.users.find(credentials.clone(), request.client_ip).await?;
+    let user = service.users.authenticate(credentials.clone(), request.client_ip).await?;
     user.apply_request_limits(&mut request)?;
     let query = Query::parse(&request.query);
     if path == ["sql"] {
@@ -160,26 +160,26 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Ha
     if request.method == "GET" {
         return route_get(service, ctx, path, &query).await;
     }
-    let body = body(&mut request).await?;
+    let body = read_json_body(&mut request).await?;
     match (request.method.as_str(), path) {
-        ("POST", ["topics"]) => topics::create(&ctx, &body).await,
-        ("DELETE", ["topics", topic]) => topics::delete(&ctx, topic).await,
-        ("POST", ["topics", topic, "configs"]) => configs::set(&ctx, topic, &body).await,
-        ("POST", ["topics", topic, "records"]) => produce::write(service, &ctx, topic, &body).await,
+        ("POST", ["topics"]) => topics::create_topic(&ctx, &body).await,
+        ("DELETE", ["topics", topic]) => topics::delete_topic(&ctx, topic).await,
+        ("POST", ["topics", topic, "configs"]) => configs::set_topic_configs(&ctx, topic, &body).await,
+        ("POST", ["topics", topic, "records"]) => produce::produce_record(service, &ctx, topic, &body).await,
         ("POST", ["topics", topic, "redrive"]) => produce::redrive(service, &ctx, topic, &body).await,
-        ("POST", ["groups", group, "plan"]) => offset_reset::plan(&ctx, group, &body).await,
+        ("POST", ["groups", group, "plan"]) => offset_reset::plan_reset(&ctx, group, &body).await,
         ("POST", ["groups", group, "offsets"]) => offset_reset::execute_reset(&ctx, group, &body).await,
         ("POST", ["cluster", "moves"]) => cluster::execute_reassignment(&ctx, &body).await,
-        ("DELETE", ["groups", group]) => groups::delete(&ctx, group).await,
+        ("DELETE", ["groups", group]) => groups::delete_group(&ctx, group).await,
         _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
 }
 
 async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
     match path {
-        ["session"] => Ok(session(service, &ctx).await),
+        ["session"] => Ok(describe_session(service, &ctx).await),
         ["overview"] => overview::get_overview(&ctx).await,
-        ["topics"] => topics::list(&ctx).await,
+        ["topics"] => topics::list_topics(&ctx).await,
         ["record-counts"] => topics::get_offset_totals(&ctx, query).await,
         ["sizes"] => topics::get_sizes(&ctx).await,
         ["topics", topic] => topics::get_topic(service, &ctx, topic).await,
@@ -189,10 +189,10 @@ async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], q
             records::get_record(service, &ctx, topic, records::parse_position(partition, offset)?).await
         }
         ["topics", topic, "download"] => search::download(service, ctx, topic, query).await,
-        ["groups"] => groups::list(&ctx).await,
+        ["groups"] => groups::list_groups(&ctx).await,
         ["groups", group] => groups::get_group(&ctx, group, query).await,
         ["cluster"] => cluster::get_cluster(&ctx).await,
-        ["cluster", "plan"] => cluster::plan(&ctx, query).await,
+        ["cluster", "plan"] => cluster::plan_reassignment(&ctx, query).await,
         ["access"] => access::get_access(service, &ctx).await,
         ["access", "audit"] => audit::get_audit_log(service, &ctx, query).await,
         ["access", "why"] => access::explain_authorization(&ctx, query).await,
@@ -200,7 +200,7 @@ async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], q
     }
 }
 
-async fn session(service: &Service, ctx: &UserContext) -> ResponseWithHeaders {
+async fn describe_session(service: &Service, ctx: &UserContext) -> ResponseWithHeaders {
     let metadata = ctx.client.metadata();
     ok(&json!({
         "user": ctx.user.to_string(),
@@ -213,7 +213,7 @@ async fn session(service: &Service, ctx: &UserContext) -> ResponseWithHeaders {
 }
 
 async fn log_in(service: &Service, request: &mut Request) -> HandlerResult {
-    let body = body(request).await?;
+    let body = read_json_body(request).await?;
     let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
         return Err(HttpError::bad_request("`user` and `password` are required"));
@@ -224,7 +224,7 @@ async fn log_in(service: &Service, request: &mut Request) -> HandlerResult {
         return Err(HttpError::new(422, "this cluster has no listener that supports password authentication"));
     }
     let credentials = Credentials::Password { user, password, is_token: false };
-    let found = service.users.find(Some(credentials.clone()), request.client_ip).await?;
+    let found = service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
     let name = service.sessions.borrow_mut().create(Instant::now(), credentials, None);
     let mut response = ok(&json!({"user": found.to_string()}));
     response.headers.push(set_cookie_header(Some(&name), request.is_secure));

@@ -17,12 +17,12 @@ macro_rules! assets {
 }
 
 const JAVASCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
-const PAGE: &str = "text/html; charset=utf-8";
+const HTML_CONTENT_TYPE: &str = "text/html; charset=utf-8";
 /// The HTML file that is served for every page.
 const INDEX_PAGE: &str = "index.html";
 
 const ASSETS: &[Asset] = assets! {
-    "index.html": PAGE,
+    "index.html": HTML_CONTENT_TYPE,
     "icon.svg": "image/svg+xml",
     "console.css": "text/css; charset=utf-8",
     "main.js": JAVASCRIPT_CONTENT_TYPE,

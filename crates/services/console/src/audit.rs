@@ -26,7 +26,7 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
         return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();
-    let limit = query.read::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
+    let limit = query.get_parsed::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
     let end = read_end(path, BYTES_MAX)
         .map_err(|error| HttpError::new(503, format!("failed to read the audit log {}: {error}", path.display())))?;
     Ok(ok(&json!({"lines": newest_matching_lines(&end, &text, limit)})))

@@ -15,7 +15,7 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     let described = admin.describe_cluster().await?;
     let mut brokers = Vec::new();
     for (node, is_fenced) in &described.brokers {
-        brokers.push(broker(admin, node, *is_fenced, described.controller_id).await);
+        brokers.push(broker_json(admin, node, *is_fenced, described.controller_id).await);
     }
     let moves = admin.reassignments().await.map(|moves| {
         let one = |one: client::Reassignment| {
@@ -30,7 +30,7 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     Ok(ok(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
-        "quorum": value_or_error(admin.describe_quorum().await.map(|found| quorum(&found))),
+        "quorum": value_or_error(admin.describe_quorum().await.map(|found| quorum_json(&found))),
         "problems": value_or_error(admin.check_health().await.map(|health| health_problems(&health))),
         "moves": value_or_error(moves),
         "features": value_or_error(features),
@@ -38,9 +38,9 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
 }
 
 /// Returns a reassignment plan that either drains the broker `drain` or balances replicas evenly.
-pub(crate) async fn plan(ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
     let (assignments, brokers) = ctx.admin.replica_assignments().await?;
-    let moves = match query.read::<i32>("drain")? {
+    let moves = match query.get_parsed::<i32>("drain")? {
         Some(broker) => plan_drain(&assignments, &brokers, broker).map_err(|reason| HttpError::new(422, reason))?,
         None => plan_balance(&assignments, &brokers),
     };
@@ -83,7 +83,7 @@ pub(crate) fn value_or_error(part: Result<Value, Error>) -> Value {
     part.unwrap_or_else(|error| json!({"error_message": error.to_string()}))
 }
 
-async fn broker(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i32) -> Value {
+async fn broker_json(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i32) -> Value {
     let dirs = match is_fenced {
         true => json!({"error_message": "the broker is fenced and does not serve requests"}),
         false => {
@@ -106,7 +106,7 @@ fn log_dir(dir: &LogDirDescription) -> Value {
     })
 }
 
-fn quorum(found: &QuorumDescription) -> Value {
+fn quorum_json(found: &QuorumDescription) -> Value {
     // The leader always reports itself as caught up at the current time, so the newest timestamp among the voters is
     // the leader's current time.
     let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);

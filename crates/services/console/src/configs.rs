@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 pub(crate) async fn get_configs(ctx: &UserContext, topic: &str) -> HandlerResult {
     let entries = ctx.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
-    Ok(ok(&json!({"configs": entries.iter().map(config).collect::<Vec<_>>()})))
+    Ok(ok(&json!({"configs": entries.iter().map(config_json).collect::<Vec<_>>()})))
 }
 
-fn config(entry: &ConfigEntry) -> Value {
+fn config_json(entry: &ConfigEntry) -> Value {
     // Find the value that would apply if the config were removed from its current source. That is the value from the
     // next most specific source.
     let otherwise = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
@@ -37,7 +37,7 @@ fn source_label(entry: &ConfigEntry) -> &'static str {
 }
 
 /// Sets configs by name. A null value resets a config to its default.
-pub(crate) async fn set(ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn set_topic_configs(ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let changes =
         body.as_object().ok_or_else(|| HttpError::bad_request("configs must be a JSON object of names and values"))?;
     let change = |(name, value): (&String, &Value)| match value {

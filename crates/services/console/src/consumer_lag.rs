@@ -19,7 +19,7 @@ struct Lag {
     lost_records: i64,
 }
 
-fn lag(committed: i64, start: i64, end: i64) -> Lag {
+fn compute_lag(committed: i64, start: i64, end: i64) -> Lag {
     Lag { records: (end - committed.max(start)).max(0), lost_records: (start - committed.max(0)).max(0) }
 }
 
@@ -31,7 +31,7 @@ const CACHE_TTL: Duration = Duration::from_secs(15);
 
 /// Returns all groups with their lag, as reported by the coordinator or else computed from offsets. A group without
 /// committed offsets has no lag.
-pub(crate) async fn groups(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
+pub(crate) async fn list_groups_with_lag(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
     let groups = ctx.admin.list_groups_with_lag(&[], &[], true).await?;
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
     let known =
@@ -54,7 +54,7 @@ pub(crate) async fn groups(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option
 /// Returns a group's lag: the coordinator's JSON in `counted` if present, or else the offset-based summary.
 fn lag_summary(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, HttpError> {
     match counted {
-        Some(json) => crate::consumer_lag::read(json).map(Some),
+        Some(json) => crate::consumer_lag::parse_coordinator_json(json).map(Some),
         None => Ok(by_offsets.filter(|lag| !lag.is_null()).cloned()),
     }
 }
@@ -77,8 +77,10 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
         for ((topic, partition), offset) in offsets {
             let tp = (topic.as_str(), *partition);
             let (Some(start), Some(end)) = (starts.get(&tp), ends.get(&tp)) else { continue };
-            let (one, sum) =
-                (lag(*offset, *start, *end), topics.entry(topic).or_insert(Lag { records: 0, lost_records: 0 }));
+            let (one, sum) = (
+                compute_lag(*offset, *start, *end),
+                topics.entry(topic).or_insert(Lag { records: 0, lost_records: 0 }),
+            );
             *sum = Lag { records: sum.records + one.records, lost_records: sum.lost_records + one.lost_records };
         }
         let all: i64 = topics.values().map(|lag| lag.records).sum();
@@ -98,7 +100,7 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
 
 /// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to
 /// their assigned members.
-pub(crate) async fn partitions(
+pub(crate) async fn lag_by_partition(
     ctx: &UserContext,
     group: &str,
     members: &BTreeMap<TopicPartition, String>,
@@ -108,7 +110,7 @@ pub(crate) async fn partitions(
     let mut offsets: BTreeMap<TopicPartition, Option<i64>> = members.keys().map(|tp| (tp.clone(), None)).collect();
     offsets.extend(committed.into_iter().map(|(tp, one)| (tp, Some(one.offset))));
     let lags = ctx.admin.group_lag(&offsets).await?;
-    let rows: Vec<Value> = lags.iter().map(|(tp, lag)| partition(tp, lag, members.get(tp), now_ms)).collect();
+    let rows: Vec<Value> = lags.iter().map(|(tp, lag)| partition_lag_json(tp, lag, members.get(tp), now_ms)).collect();
     let sum = |name: &str| rows.iter().filter_map(|row| row[name].as_i64()).sum::<i64>();
     let seconds = rows.iter().filter_map(|row| row["seconds"].as_f64()).reduce(f64::max);
     let furthest = rows.iter().filter(|row| row["records"].as_i64().is_some_and(|records| records > 0));
@@ -119,9 +121,14 @@ pub(crate) async fn partitions(
     }))
 }
 
-fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<&String>, now_ms: i64) -> Value {
+fn partition_lag_json(
+    (topic, number): &TopicPartition,
+    entry: &GroupLag,
+    member: Option<&String>,
+    now_ms: i64,
+) -> Value {
     let is_known = entry.log_end >= 0;
-    let found = is_known.then(|| lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
+    let found = is_known.then(|| compute_lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
     let state = match entry.committed {
         _ if !is_known => "unreachable",
         None => "nothing_committed",
@@ -144,14 +151,14 @@ fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<
 }
 
 /// Parses JSON sent by the coordinator.
-pub(crate) fn read(json: &str) -> Result<Value, HttpError> {
+pub(crate) fn parse_coordinator_json(json: &str) -> Result<Value, HttpError> {
     let unreadable = |error| HttpError::new(502, format!("failed to parse the group coordinator's response: {error}"));
     serde_json::from_str(json).map_err(unreadable)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Lag, lag, lag_summary};
+    use super::{Lag, compute_lag, lag_summary};
 
     #[test]
     fn malformed_lag_json_from_coordinator_returns_an_error() {
@@ -162,9 +169,9 @@ mod tests {
 
     #[test]
     fn lag_is_never_negative() {
-        assert_eq!(lag(40, 0, 100), Lag { records: 60, lost_records: 0 });
-        assert_eq!(lag(50, 80, 100), Lag { records: 20, lost_records: 30 });
-        assert_eq!(lag(100, 0, 10), Lag { records: 0, lost_records: 0 });
-        assert_eq!(lag(-2, 5, 10), Lag { records: 5, lost_records: 5 });
+        assert_eq!(compute_lag(40, 0, 100), Lag { records: 60, lost_records: 0 });
+        assert_eq!(compute_lag(50, 80, 100), Lag { records: 20, lost_records: 30 });
+        assert_eq!(compute_lag(100, 0, 10), Lag { records: 0, lost_records: 0 });
+        assert_eq!(compute_lag(-2, 5, 10), Lag { records: 5, lost_records: 5 });
     }
 }

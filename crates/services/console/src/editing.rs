@@ -2,7 +2,7 @@
 
 use schema_formats::avro::JsonForm;
 use schema_formats::data::Reader;
-use schema_formats::{Invalid, Schema, wire};
+use schema_formats::{Schema, ValidationError, wire};
 use serde_json::Value;
 
 /// JSON for an editor.
@@ -40,7 +40,7 @@ pub(crate) fn encode_edited_json(
     like: &[u8],
     header: Option<&[u8]>,
 ) -> Result<Vec<u8>, String> {
-    let named = reader.split_schema_and_payload(like, header).map_err(|Invalid(reason)| reason)?;
+    let named = reader.split_schema_and_payload(like, header).map_err(|ValidationError(reason)| reason)?;
     let (schema, data) = named.ok_or("the original record does not reference a registered schema")?;
     let json: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
     let encoded = match &*schema {
@@ -48,9 +48,9 @@ pub(crate) fn encode_edited_json(
         Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
         _ => encode(&schema, &data, &json),
     };
-    let encoded = encoded.map_err(|Invalid(reason)| reason)?;
+    let encoded = encoded.map_err(|ValidationError(reason)| reason)?;
     match (header, wire::split_schema_id(like)) {
-        (None, Some((id, _))) => Ok(wire::frame(id, &encoded)),
+        (None, Some((id, _))) => Ok(wire::prefix_with_schema_id(id, &encoded)),
         // A record header identifies both the schema and the Protobuf message type, so the data gets no schema ID
         // prefix or message indexes.
         _ => Ok(match (&*schema, wire::read_message_indexes(&encoded)) {
@@ -61,12 +61,12 @@ pub(crate) fn encode_edited_json(
 }
 
 /// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`.
-fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid> {
+fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, ValidationError> {
     match schema {
         Schema::Protobuf(schema) => {
             let (indexes, _) = wire::read_message_indexes(like)
-                .ok_or_else(|| Invalid("the original record has no Protobuf message index".to_owned()))?;
-            Ok([wire::indexes(&indexes), schema.encode(&indexes, json)?].concat())
+                .ok_or_else(|| ValidationError("the original record has no Protobuf message index".to_owned()))?;
+            Ok([wire::encode_message_indexes(&indexes), schema.encode(&indexes, json)?].concat())
         }
         Schema::Avro(_) | Schema::Json(_) => schema.encode(json, JsonForm::HumanReadable),
     }
@@ -89,11 +89,11 @@ mod tests {
     use schema_formats::{Schema, SchemaType, wire};
     use serde_json::json;
 
-    const AVRO: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
+    const AVRO_SCHEMA: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string","bytes"]},{"name":"tags","type":{"type":"map","values":"int"}}]}"#;
 
     /// Creates a reader with one schema, registered under ID 7.
-    fn reader(kind: SchemaType, text: &str) -> Reader {
+    fn reader_with_schema(kind: SchemaType, text: &str) -> Reader {
         let mut state = State::default();
         let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
         let value =
@@ -104,10 +104,10 @@ mod tests {
 
     #[test]
     fn editing_changes_only_the_edited_field() {
-        let mut reader = reader(SchemaType::Avro, AVRO);
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
+        let mut reader = reader_with_schema(SchemaType::Avro, AVRO_SCHEMA);
+        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
         let record = json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
-        let bytes = wire::frame(
+        let bytes = wire::prefix_with_schema_id(
             7,
             &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
         );
@@ -124,10 +124,10 @@ mod tests {
 
     #[test]
     fn ambiguous_union_value_includes_its_type_name() {
-        let mut reader = reader(SchemaType::Avro, AVRO);
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
+        let mut reader = reader_with_schema(SchemaType::Avro, AVRO_SCHEMA);
+        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
         let record = json!({"id": 1, "note": {"bytes": "a"}, "tags": {}});
-        let bytes = wire::frame(
+        let bytes = wire::prefix_with_schema_id(
             7,
             &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
         );
@@ -139,10 +139,10 @@ mod tests {
     #[test]
     fn unknown_protobuf_fields_are_reported_as_lossy() {
         let text = "syntax = \"proto3\"; message A { string a = 1; } message B { int64 b = 2; }";
-        let mut reader = reader(SchemaType::Protobuf, text);
+        let mut reader = reader_with_schema(SchemaType::Protobuf, text);
         // `known` is the schema's second message type, `B`, with b = 5. The test then appends field 9, which is not in
         // the schema.
-        let known = wire::frame(7, &[wire::indexes(&[1]), vec![0x10, 5]].concat());
+        let known = wire::prefix_with_schema_id(7, &[wire::encode_message_indexes(&[1]), vec![0x10, 5]].concat());
         let unknown = [known.clone(), vec![0x48, 1]].concat();
         assert!(to_editable_json(&mut reader, &known, None).expect("the message should decode").is_lossless);
         assert!(!to_editable_json(&mut reader, &unknown, None).expect("the message should decode").is_lossless);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn is_same_data_returns_false_when_a_field_value_differs() {
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
+        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
         let data = |id: i64| {
             encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}}))
                 .expect("the record should match the schema")

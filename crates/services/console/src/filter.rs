@@ -41,7 +41,7 @@ enum Expression {
     All(Vec<Expression>),
     Any(Vec<Expression>),
     Not(Box<Expression>),
-    Test(Operand, Test),
+    Test(Operand, Predicate),
 }
 
 /// The part of a record that a test applies to.
@@ -59,7 +59,7 @@ enum Operand {
 }
 
 #[derive(Debug)]
-enum Test {
+enum Predicate {
     IsNull,
     Compare(CompareOp, Literal),
     Contains(Box<Finder<'static>>),
@@ -92,12 +92,12 @@ impl Filter {
 
     /// Returns a filter that matches records containing `text` anywhere.
     pub(crate) fn containing(text: &str) -> Filter {
-        Filter(Expression::Test(Operand::Anywhere, Test::contains(text)))
+        Filter(Expression::Test(Operand::Anywhere, Predicate::contains(text)))
     }
 
     /// Returns a filter that matches records with exactly this key.
     pub(crate) fn with_key(key: &str) -> Filter {
-        Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(CompareOp::Equal, Literal::new(key))))
+        Filter(Expression::Test(Operand::Key(Vec::new()), Predicate::Compare(CompareOp::Equal, Literal::new(key))))
     }
 
     /// Returns a filter that matches records that all of `filters` match.
@@ -153,7 +153,7 @@ impl Expression {
 }
 
 impl Operand {
-    fn matches(&self, record: &DecodedRecord<'_>, test: &Test) -> bool {
+    fn matches(&self, record: &DecodedRecord<'_>, test: &Predicate) -> bool {
         match self {
             Operand::Key(path) => matches_at_path(record.key.as_deref(), path, test),
             Operand::Value(path) => matches_at_path(record.value.as_deref(), path, test),
@@ -181,21 +181,21 @@ impl Operand {
     }
 }
 
-fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Test) -> bool {
+fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) -> bool {
     let Some(bytes) = bytes else { return test.matches_if_missing() };
     if path.is_empty() {
         return match test {
             // A binary integer is compared by its numeric value.
-            Test::Compare(..) => test.matches(to_plain_text(bytes).as_bytes()),
+            Predicate::Compare(..) => test.matches(to_plain_text(bytes).as_bytes()),
             _ => test.matches(bytes),
         };
     }
     let (mut exists, mut passes) = (false, false);
-    json::select(bytes, path, &mut |found| {
+    json::visit_at_path(bytes, path, &mut |found| {
         exists = true;
         passes |= match found {
             b"null" => test.matches_if_missing(),
-            found => test.matches(json::text(found).as_bytes()),
+            found => test.matches(json::unquote(found).as_bytes()),
         };
     });
     if exists { passes } else { test.matches_if_missing() }
@@ -206,7 +206,7 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Test) -> bool
 pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
     match (decode_integer(bytes), bytes) {
         (Some(number), _) => Cow::Owned(number.to_string()),
-        (None, [b'"', .., b'"']) => json::text(bytes),
+        (None, [b'"', .., b'"']) => json::unquote(bytes),
         (None, _) => String::from_utf8_lossy(bytes),
     }
 }
@@ -222,42 +222,44 @@ pub(crate) fn decode_integer(bytes: &[u8]) -> Option<i64> {
     (!is_text).then_some(number)
 }
 
-impl Test {
-    fn contains(text: &str) -> Test {
-        Test::Contains(Box::new(Finder::new(text).into_owned()))
+impl Predicate {
+    fn contains(text: &str) -> Predicate {
+        Predicate::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
     /// Returns a substring that a whole key, value or header must contain to pass this test.
     fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
-            Test::Contains(finder) => Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false }),
+            Predicate::Contains(finder) => {
+                Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false })
+            }
             // Numbers get no prefilter, because an equal number can be written in several ways or stored in binary.
-            Test::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
+            Predicate::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
                 Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
-            Test::IsNull | Test::Compare(..) | Test::Matches(_) => None,
+            Predicate::IsNull | Predicate::Compare(..) | Predicate::Matches(_) => None,
         }
     }
 
     fn matches(&self, text: &[u8]) -> bool {
         match self {
-            Test::IsNull => false,
-            Test::Contains(finder) => finder.find(text).is_some(),
-            Test::Matches(pattern) => pattern.is_match(text),
-            Test::Compare(op, with) => op.evaluate(with.compare(text)),
+            Predicate::IsNull => false,
+            Predicate::Contains(finder) => finder.find(text).is_some(),
+            Predicate::Matches(pattern) => pattern.is_match(text),
+            Predicate::Compare(op, with) => op.evaluate(with.compare(text)),
         }
     }
 
     fn matches_integer(&self, number: i64) -> bool {
         match self {
-            Test::Compare(op, Literal { integer: Some(with), .. }) => op.evaluate(number.cmp(with)),
+            Predicate::Compare(op, Literal { integer: Some(with), .. }) => op.evaluate(number.cmp(with)),
             _ => self.matches(number.to_string().as_bytes()),
         }
     }
 
     /// Returns whether a missing or null value passes.
     fn matches_if_missing(&self) -> bool {
-        matches!(self, Test::IsNull | Test::Compare(CompareOp::NotEqual, _))
+        matches!(self, Predicate::IsNull | Predicate::Compare(CompareOp::NotEqual, _))
     }
 }
 

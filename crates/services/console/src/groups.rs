@@ -1,6 +1,6 @@
 //! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
-use crate::consumer_lag::read;
+use crate::consumer_lag::parse_coordinator_json;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok};
 use crate::{UserContext, consumer_lag, produce};
@@ -8,8 +8,8 @@ use client::{DescribeGroupOptions, GroupDescription, ListedGroup, TopicPartition
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
-    let groups = consumer_lag::groups(ctx).await?;
+pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
+    let groups = consumer_lag::list_groups_with_lag(ctx).await?;
     let group = |(group, lag): &(ListedGroup, Option<Value>)| {
         json!({
             "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
@@ -19,12 +19,12 @@ pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
 }
 
 pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
-    let options = json!({"since_ms": query.read::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
+    let options = json!({"since_ms": query.get_parsed::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
     let extras = DescribeGroupOptions { rebalance_history: true, lag: Some(options.to_string()) };
     let found = ctx.admin.describe_group_with(group, &extras).await?;
     let lag = match &found.lag {
-        Some(counted) => read(counted)?,
-        None => consumer_lag::partitions(ctx, group, &owners(&found), produce::now_ms()).await?,
+        Some(counted) => parse_coordinator_json(counted)?,
+        None => consumer_lag::lag_by_partition(ctx, group, &partition_owners(&found), produce::now_ms()).await?,
     };
     let member = |member: &client::GroupMember| {
         json!({
@@ -45,7 +45,7 @@ pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> 
 }
 
 /// Maps each partition to the member that it is assigned to.
-fn owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
+fn partition_owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
     let mut owners = BTreeMap::new();
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
@@ -58,14 +58,14 @@ fn owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
 /// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.
 fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
     let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
-    let mut history = read(json)?;
+    let mut history = parse_coordinator_json(json)?;
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
     }
     Ok(history)
 }
 
-pub(crate) async fn delete(ctx: &UserContext, group: &str) -> HandlerResult {
+pub(crate) async fn delete_group(ctx: &UserContext, group: &str) -> HandlerResult {
     ctx.admin.delete_group(group).await?;
     Ok(ok(&json!({})))
 }

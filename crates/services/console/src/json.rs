@@ -18,24 +18,24 @@ pub(crate) enum PathStep {
 
 /// Calls `visit` with the text of each value at `path`. When the path passes through an array without specifying an
 /// index, every element of the array is searched.
-pub(crate) fn select<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
+pub(crate) fn visit_at_path<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
     walk(json, path, visit, MAX_DEPTH);
 }
 
 /// Returns the first value at `path`.
 pub(crate) fn find_first<'a>(json: &'a [u8], path: &[PathStep]) -> Option<&'a [u8]> {
     let mut found = None;
-    select(json, path, &mut |value| found = found.or(Some(value)));
+    visit_at_path(json, path, &mut |value| found = found.or(Some(value)));
     found
 }
 
 /// Returns the first value of a top-level field.
-pub(crate) fn field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub(crate) fn find_field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     find_first(json, &[PathStep::Field(name.to_owned())])
 }
 
 /// Unquotes and unescapes a JSON string. Returns any other value unchanged.
-pub(crate) fn text(value: &[u8]) -> Cow<'_, str> {
+pub(crate) fn unquote(value: &[u8]) -> Cow<'_, str> {
     match value {
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => String::from_utf8_lossy(inner),
         [b'"', ..] => {
@@ -49,12 +49,12 @@ fn walk<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8]),
     let mut cursor = Cursor { text: json, position: 0 };
     let first = cursor.peek()?;
     let Some((step, rest)) = path.split_first() else {
-        visit(cursor.value()?);
+        visit(cursor.consume_value()?);
         return Some(());
     };
     let depth = depth.checked_sub(1)?;
     match (first, step) {
-        (b'{', PathStep::Field(name)) => cursor.fields(&mut |key, value| {
+        (b'{', PathStep::Field(name)) => cursor.visit_fields(&mut |key, value| {
             if is_name(key, name) {
                 walk(value, rest, visit, depth);
             }
@@ -75,7 +75,7 @@ fn walk<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8]),
 fn is_name(key: &[u8], name: &str) -> bool {
     match key.contains(&b'\\') {
         false => key == name.as_bytes(),
-        true => text(&[b"\"", key, b"\""].concat()) == name,
+        true => unquote(&[b"\"", key, b"\""].concat()) == name,
     }
 }
 
@@ -98,7 +98,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes a string and returns its raw contents.
-    fn string(&mut self) -> Option<&'a [u8]> {
+    fn consume_string(&mut self) -> Option<&'a [u8]> {
         self.expect(b'"')?;
         let start = self.position;
         loop {
@@ -113,11 +113,11 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes a value and returns its text.
-    fn value(&mut self) -> Option<&'a [u8]> {
+    fn consume_value(&mut self) -> Option<&'a [u8]> {
         let first = self.peek()?;
         let start = self.position;
         match first {
-            b'"' => drop(self.string()?),
+            b'"' => drop(self.consume_string()?),
             b'{' | b'[' => self.skip_nested()?,
             _ => {
                 let is_end = |byte: &u8| matches!(byte, b',' | b']' | b'}') || byte.is_ascii_whitespace();
@@ -133,7 +133,7 @@ impl<'a> Cursor<'a> {
         loop {
             match self.text.get(self.position)? {
                 b'"' => {
-                    self.string()?;
+                    self.consume_string()?;
                     continue;
                 }
                 b'{' | b'[' => open += 1,
@@ -147,12 +147,12 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn fields(&mut self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) -> Option<()> {
+    fn visit_fields(&mut self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) -> Option<()> {
         self.expect(b'{')?;
         while self.peek()? != b'}' {
-            let key = self.string()?;
+            let key = self.consume_string()?;
             self.expect(b':')?;
-            visit(key, self.value()?);
+            visit(key, self.consume_value()?);
             if self.peek()? == b',' {
                 self.position += 1;
             }
@@ -164,7 +164,7 @@ impl<'a> Cursor<'a> {
         self.expect(b'[')?;
         let mut at = 0;
         while self.peek()? != b']' {
-            visit(at, self.value()?);
+            visit(at, self.consume_value()?);
             at += 1;
             if self.peek()? == b',' {
                 self.position += 1;
@@ -176,37 +176,37 @@ impl<'a> Cursor<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PathStep, field, select, text};
+    use super::{PathStep, find_field, unquote, visit_at_path};
 
     fn find_all(json: &str, path: &[PathStep]) -> Vec<String> {
         let mut all = Vec::new();
-        select(json.as_bytes(), path, &mut |value| all.push(String::from_utf8_lossy(value).into_owned()));
+        visit_at_path(json.as_bytes(), path, &mut |value| all.push(String::from_utf8_lossy(value).into_owned()));
         all
     }
 
-    fn name(name: &str) -> PathStep {
+    fn field_step(name: &str) -> PathStep {
         PathStep::Field(name.to_owned())
     }
 
     #[test]
     fn json_path_lookup_returns_the_original_text_of_each_value() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
-        assert_eq!(find_all(json, &[name("a")]), ["1.10", "2"], "duplicate field names should all be found");
+        assert_eq!(find_all(json, &[field_step("a")]), ["1.10", "2"], "duplicate field names should all be found");
         assert_eq!(
-            find_all(json, &[name("b"), name("a"), name("c")]),
+            find_all(json, &[field_step("b"), field_step("a"), field_step("c")]),
             [r#""x\"}""#, "null"],
             "all array elements should be searched"
         );
-        assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(0)]), ["1"]);
-        assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(3)]), [""; 0]);
-        assert_eq!(find_all("[]", &[name("a")]), [""; 0]);
+        assert_eq!(find_all(json, &[field_step("b"), field_step("a"), PathStep::Index(0)]), ["1"]);
+        assert_eq!(find_all(json, &[field_step("b"), field_step("a"), PathStep::Index(3)]), [""; 0]);
+        assert_eq!(find_all("[]", &[field_step("a")]), [""; 0]);
         assert_eq!(find_all(" 12345678901234567890.10 ", &[]), ["12345678901234567890.10"]);
-        assert_eq!(text(br#""a\u0062""#), "ab");
+        assert_eq!(unquote(br#""a\u0062""#), "ab");
     }
 
     #[test]
     fn escaped_field_names_match() {
-        assert_eq!(field(br#"{"c\u0061rd":7}"#, "card"), Some(&b"7"[..]));
+        assert_eq!(find_field(br#"{"c\u0061rd":7}"#, "card"), Some(&b"7"[..]));
     }
 
     /// Masking relies on this scan, so it must find every field that a JSON parser finds.
@@ -220,7 +220,7 @@ mod tests {
             found.push((path.clone(), value.to_string()));
             if let Some(fields) = value.as_object() {
                 for (field, inner) in fields {
-                    path.push(name(field));
+                    path.push(field_step(field));
                     collect_paths(inner, path, found);
                     path.pop();
                 }
@@ -245,11 +245,11 @@ mod tests {
     #[test]
     fn malformed_json_ends_the_scan() {
         for json in ["", "{", r#"{"a"#, r#"{"a":"#, r#"{"a":"\"#, "[1", "{]", r#"{"a" 1}"#, "[,]", "[}]"] {
-            assert_eq!(find_all(json, &[name("a"), name("b")]), [""; 0], "{json}");
+            assert_eq!(find_all(json, &[field_step("a"), field_step("b")]), [""; 0], "{json}");
         }
         let deep = "[".repeat(1_000_000);
-        assert_eq!(find_all(&deep, &[name("a")]), [""; 0]);
+        assert_eq!(find_all(&deep, &[field_step("a")]), [""; 0]);
         let closed = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
-        assert_eq!(find_all(&closed, &[name("a")]), [""; 0], "deep nesting should not overflow the stack");
+        assert_eq!(find_all(&closed, &[field_step("a")]), [""; 0], "deep nesting should not overflow the stack");
     }
 }

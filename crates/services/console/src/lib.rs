@@ -50,7 +50,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-const SERVICE: &str = "thalweg-console";
+const SERVICE_NAME: &str = "thalweg-console";
 /// Timeout for cluster requests. A user is waiting for the page, and sees an error after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long loaded schemas are cached.
@@ -100,7 +100,7 @@ pub async fn serve(
 ) -> std::io::Error {
     let accepts_passwords = auth_config.login_config.as_ref().is_some_and(LoginConfig::accepts_passwords);
     let service = Rc::new(Service {
-        users: Users::new(SERVICE, "Console", auth_config, listener.is_public()),
+        users: Users::new(SERVICE_NAME, "Console", auth_config, listener.is_public()),
         accepts_passwords,
         cluster,
         service_client: OnceCell::new(),
@@ -153,7 +153,7 @@ impl Service {
         let connect = async || {
             let security = self.cluster.security.clone();
             let channel = network::ChannelOptions {
-                client_id: SERVICE.to_owned(),
+                client_id: SERVICE_NAME.to_owned(),
                 security,
                 ..network::ChannelOptions::default()
             };
@@ -190,7 +190,7 @@ impl Service {
             return;
         }
         let read = match self.service_client().await {
-            Ok(client) => schema_registry::load(client).await.map_err(HttpError::from),
+            Ok(client) => schema_registry::load_schemas(client).await.map_err(HttpError::from),
             Err(failure) => Err(failure),
         };
         self.schemas_read.set(Some(Instant::now()));

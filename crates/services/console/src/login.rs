@@ -18,7 +18,7 @@ pub(crate) async fn handle_request(service: &Service, path: &[&str], request: &R
     let query = Query::parse(&request.query);
     let result = match path {
         [] => start_login(service, oidc, request, &query).await,
-        _ => end(service, oidc, request, &query).await,
+        _ => finish_login(service, oidc, request, &query).await,
     };
     // A 401 would make the browser show its own password dialog.
     let status = |failure: &HttpError| if failure.status() == 401 { 403 } else { failure.status() };
@@ -32,7 +32,7 @@ fn redirect_to(page: &str, cookie: (&'static str, String)) -> ResponseWithHeader
 
 /// Returns the redirect URI registered with the provider.
 fn redirect_uri(service: &Service, request: &Request) -> String {
-    let base = service.settings.url.clone().unwrap_or_else(|| request.base("localhost"));
+    let base = service.settings.url.clone().unwrap_or_else(|| request.base_url("localhost"));
     format!("{}{CALLBACK_PATH}", base.trim_end_matches('/'))
 }
 
@@ -49,7 +49,7 @@ async fn start_login(
     Ok(redirect_to(&page, ("set-cookie", cookie)))
 }
 
-async fn end(
+async fn finish_login(
     service: &Service,
     oidc: &OidcConfig,
     request: &Request,
@@ -68,18 +68,18 @@ async fn end(
     if request.cookie(STATE_COOKIE) != Some(state) {
         return Err(HttpError::new(403, "this login was started in another browser"));
     }
-    let (token, then) = service.pending_logins.end(oidc, &redirect_uri(service, request), state, code).await?;
+    let (token, then) = service.pending_logins.finish(oidc, &redirect_uri(service, request), state, code).await?;
     let credentials = Credentials::Bearer(token.token);
-    service.users.find(Some(credentials.clone()), request.client_ip).await?;
+    service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
     let name = service.sessions.borrow_mut().create(Instant::now(), credentials, token.refresh);
     Ok(redirect_to(&then, set_cookie_header(Some(&name), request.is_secure)))
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.
-pub(crate) async fn renew(service: &Service, session: &str) {
+pub(crate) async fn refresh_session_token(service: &Service, session: &str) {
     let due = service.sessions.borrow_mut().take_due_refresh(Instant::now(), session);
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else { return };
-    match service.pending_logins.renew(oidc, &renewal).await {
+    match service.pending_logins.refresh_token(oidc, &renewal).await {
         Ok(next) => service.sessions.borrow_mut().replace_token(session, next),
         Err(failure) => {
             tracing::info!(

@@ -93,15 +93,15 @@ impl TopicMasks {
         !self.value.is_empty()
     }
 
-    pub(crate) fn key<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+    pub(crate) fn mask_key<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
         mask_paths(&self.key, bytes)
     }
 
-    pub(crate) fn value<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+    pub(crate) fn mask_value<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
         mask_paths(&self.value, bytes)
     }
 
-    pub(crate) fn header<'a>(&self, name: &str, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+    pub(crate) fn mask_header<'a>(&self, name: &str, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         let is_hidden = self.headers.iter().any(|hidden| hidden == name);
         Cow::Borrowed(if is_hidden { MASK_PLACEHOLDER } else { bytes })
     }
@@ -117,7 +117,7 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
     }
     let mut ranges = Vec::new();
     for path in paths {
-        json::select(&bytes, path, &mut |found| {
+        json::visit_at_path(&bytes, path, &mut |found| {
             let start = found.as_ptr() as usize - bytes.as_ptr() as usize;
             ranges.push((start, start + found.len()));
         });
@@ -155,7 +155,7 @@ mod tests {
         let topic_masks =
             masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).for_topic("customers");
         let hidden = |json: &str| {
-            let masked = topic_masks.value(Cow::Owned(json.as_bytes().to_vec()));
+            let masked = topic_masks.mask_value(Cow::Owned(json.as_bytes().to_vec()));
             String::from_utf8(masked.into_owned()).expect("text")
         };
         assert_eq!(hidden(r#"{"a":1.10,"card":4242}"#), r#"{"a":1.10,"card":"(hidden)"}"#);
@@ -166,9 +166,9 @@ mod tests {
         );
         assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "the value is not valid JSON");
         assert_eq!(hidden("card=4242"), r#""(hidden)""#);
-        assert_eq!(&*topic_masks.header("user", b"me"), br#""(hidden)""#);
+        assert_eq!(&*topic_masks.mask_header("user", b"me"), br#""(hidden)""#);
         assert_eq!(
-            (&*topic_masks.header("trace", b"1"), &*topic_masks.key(Cow::Borrowed(b"k"))),
+            (&*topic_masks.mask_header("trace", b"1"), &*topic_masks.mask_key(Cow::Borrowed(b"k"))),
             (&b"1"[..], &b"k"[..])
         );
         assert!(masks(&["customers:value.card"]).for_topic("other").is_empty());
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn masking_a_value_also_masks_its_fields() {
         let topic_masks = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).for_topic("t");
-        assert_eq!(&*topic_masks.value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
-        assert_eq!(&*topic_masks.key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
+        assert_eq!(&*topic_masks.mask_value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
+        assert_eq!(&*topic_masks.mask_key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
     }
 
     #[test]

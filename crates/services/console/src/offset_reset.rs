@@ -25,7 +25,7 @@ enum OffsetResetTarget {
 }
 
 impl OffsetResetTarget {
-    fn read(to: &Value) -> Result<OffsetResetTarget, HttpError> {
+    fn from_json(to: &Value) -> Result<OffsetResetTarget, HttpError> {
         let invalid = || {
             let forms =
                 "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
@@ -73,10 +73,10 @@ impl OffsetResetTarget {
     }
 }
 
-pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
-    let target = OffsetResetTarget::read(&body["to"])?;
-    let (is_share, blocked_reason) = state(ctx, group).await?;
-    let committed = committed(ctx, group, is_share).await?;
+pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
+    let target = OffsetResetTarget::from_json(&body["to"])?;
+    let (is_share, blocked_reason) = group_kind_and_reset_blocker(ctx, group).await?;
+    let committed = committed_offsets(ctx, group, is_share).await?;
     let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
     let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
     let isolation = Isolation::ReadUncommitted;
@@ -88,8 +88,8 @@ pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> Handle
     };
     let others = match &target {
         OffsetResetTarget::Group(other) => {
-            let (is_share, _) = state(ctx, other).await?;
-            self::committed(ctx, other, is_share).await?
+            let (is_share, _) = group_kind_and_reset_blocker(ctx, other).await?;
+            self::committed_offsets(ctx, other, is_share).await?
         }
         _ => BTreeMap::new(),
     };
@@ -111,7 +111,7 @@ pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> Handle
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
-async fn state(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
+async fn group_kind_and_reset_blocker(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
     match ctx.admin.describe_group(group, false).await {
         Ok(found) => {
             let members = found.members.len();
@@ -126,7 +126,11 @@ async fn state(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>),
     }
 }
 
-async fn committed(ctx: &UserContext, group: &str, is_share: bool) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
+async fn committed_offsets(
+    ctx: &UserContext,
+    group: &str,
+    is_share: bool,
+) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
     if is_share {
         let offsets = ctx.admin.share_offsets(group).await?.into_iter();
         return Ok(offsets.filter_map(|(tp, offset)| Some((tp, offset.start?))).collect());
@@ -173,7 +177,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
             to => drop(set.insert(tp, to.as_i64().filter(|offset| *offset >= 0).ok_or_else(invalid)?)),
         }
     }
-    let (is_share, blocked_reason) = state(ctx, group).await?;
+    let (is_share, blocked_reason) = group_kind_and_reset_blocker(ctx, group).await?;
     if let Some(blocked_reason) = blocked_reason {
         return Err(HttpError::new(409, blocked_reason));
     }
@@ -206,7 +210,7 @@ mod tests {
     #[test]
     fn reset_targets_are_clamped_to_the_log() {
         let at = PartitionOffsets { start: 10, end: 100, committed: Some(50), target_offset: Some(70) };
-        let to = |target| OffsetResetTarget::read(&target).expect("the target should parse").offset(&at);
+        let to = |target| OffsetResetTarget::from_json(&target).expect("the target should parse").offset(&at);
         assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
         assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
         assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
@@ -222,7 +226,7 @@ mod tests {
         for to in
             [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
         {
-            assert!(OffsetResetTarget::read(&to).is_err(), "{to}");
+            assert!(OffsetResetTarget::from_json(&to).is_err(), "{to}");
         }
     }
 }

@@ -61,7 +61,7 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    fn read(document: &[u8], issuer: &str) -> Result<Endpoints, String> {
+    fn from_discovery_document(document: &[u8], issuer: &str) -> Result<Endpoints, String> {
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
         let text = |name: &str| document[name].as_str().unwrap_or_default();
@@ -150,7 +150,7 @@ impl PendingLogins {
 
     /// Completes a login with the provider's authorization code. Returns the user's token and the originally requested
     /// page.
-    pub(crate) async fn end(
+    pub(crate) async fn finish(
         &self,
         oidc: &OidcConfig,
         back: &str,
@@ -177,17 +177,17 @@ impl PendingLogins {
                 "the identity provider's response is for a different login (nonce mismatch)",
             ));
         }
-        Ok((token(&response, None)?, pending.return_to))
+        Ok((token_from_response(&response, None)?, pending.return_to))
     }
 
     /// Exchanges a refresh token for a new token.
-    pub(crate) async fn renew(&self, oidc: &OidcConfig, renewal: &TokenRefresh) -> Result<Token, HttpError> {
+    pub(crate) async fn refresh_token(&self, oidc: &OidcConfig, renewal: &TokenRefresh) -> Result<Token, HttpError> {
         let body = encode_form(&[
             ("grant_type", "refresh_token"),
             ("refresh_token", renewal.token.expose_secret()),
             ("client_id", &oidc.client),
         ]);
-        token(&self.request_token(oidc, &body).await?, Some(&renewal.token))
+        token_from_response(&self.request_token(oidc, &body).await?, Some(&renewal.token))
     }
 
     async fn endpoints(&self, oidc: &OidcConfig) -> Result<&Endpoints, HttpError> {
@@ -197,7 +197,7 @@ impl PendingLogins {
         let issuer = oidc.issuer.trim_end_matches('/');
         let url = format!("{issuer}/.well-known/openid-configuration");
         let document = fetch_from_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
-        let found = document.and_then(|document| Endpoints::read(&document, issuer));
+        let found = document.and_then(|document| Endpoints::from_discovery_document(&document, issuer));
         let found = found
             .map_err(|reason| HttpError::new(502, format!("login with {issuer} is currently unavailable: {reason}")))?;
         Ok(self.endpoints.get_or_init(|| found))
@@ -220,7 +220,7 @@ impl PendingLogins {
 
 /// Selects the token for the brokers: the access token if it is a JWT, or else the ID token. Some providers issue no
 /// new refresh token, in which case `before` is reused.
-fn token(response: &Value, before: Option<&Secret>) -> Result<Token, HttpError> {
+fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Token, HttpError> {
     let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
     let token = text("access_token").filter(is_readable).or_else(|| text("id_token"));
@@ -249,7 +249,7 @@ fn encode_form(fields: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoints, local_path_or_root, percent_encode, token};
+    use super::{Endpoints, local_path_or_root, percent_encode, token_from_response};
     use serde_json::json;
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
             json!({"issuer": issuer, "authorization_endpoint": "https://id.example/a", "token_endpoint": token})
                 .to_string()
         };
-        let read = |text: &str| Endpoints::read(text.as_bytes(), "https://id.example/realm");
+        let read = |text: &str| Endpoints::from_discovery_document(text.as_bytes(), "https://id.example/realm");
         assert!(read(&document("https://id.example/realm/", "https://id.example/t")).is_ok());
         assert!(read(&document("https://other.example", "https://id.example/t")).is_err());
         assert!(read(&document("https://id.example/realm", "http://id.example/t")).is_err());
@@ -275,8 +275,9 @@ mod tests {
 
     #[test]
     fn id_token_is_used_if_access_token_is_opaque() {
-        let token_from =
-            |response| token(&response, None).map(|token| token.token.expose_secret().to_owned()).map_err(|_| ());
+        let token_from = |response| {
+            token_from_response(&response, None).map(|token| token.token.expose_secret().to_owned()).map_err(|_| ())
+        };
         assert_eq!(token_from(json!({"access_token": "a.b.c", "id_token": "d.e.f"})), Ok("a.b.c".to_owned()));
         assert_eq!(token_from(json!({"access_token": "opaque", "id_token": "d.e.f"})), Ok("d.e.f".to_owned()));
         assert_eq!(token_from(json!({"access_token": ""})), Err(()));

@@ -27,8 +27,9 @@ pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
     };
     let (of_disks, disk_used) = disk_notices(ctx).await?;
     notices.extend(of_disks);
-    let groups = consumer_lag::groups(ctx).await?;
-    notices.extend(groups.iter().filter_map(|(group, lag)| reader(&group.id, &group.state, lag.as_ref()?)));
+    let groups = consumer_lag::list_groups_with_lag(ctx).await?;
+    notices
+        .extend(groups.iter().filter_map(|(group, lag)| consumer_group_notice(&group.id, &group.state, lag.as_ref()?)));
     let sizes =
         health.map(|found| json!({"brokers": found.brokers, "topics": found.topics, "partitions": found.partitions}));
     Ok(ok(
@@ -98,7 +99,7 @@ async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Er
 }
 
 /// Returns a notice if a group needs attention: it has lag and no members, or its lag is growing.
-fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
+fn consumer_group_notice(group: &str, state: &str, lag: &Value) -> Option<Value> {
     let records = lag["records"].as_i64().filter(|records| *records > 0)?;
     let page = format!("/groups/{group}");
     let count_text = if lag["is_upper_bound"] == true {
@@ -136,7 +137,7 @@ fn format_thousands(number: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{format_thousands, health_notices, reader};
+    use super::{consumer_group_notice, format_thousands, health_notices};
     use client::{ClusterHealth, HealthProblem};
     use serde_json::json;
 
@@ -170,15 +171,15 @@ mod tests {
     #[test]
     fn lagging_group_gets_a_notice_if_it_has_no_members_or_its_lag_grows() {
         let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "is falling behind by 3 s per minute"}});
-        assert_eq!(reader("g", "Empty", &lag(0, "caught_up")), None);
-        assert_eq!(reader("g", "Stable", &lag(5, "keeping_up")), None);
+        assert_eq!(consumer_group_notice("g", "Empty", &lag(0, "caught_up")), None);
+        assert_eq!(consumer_group_notice("g", "Stable", &lag(5, "keeping_up")), None);
         assert!(
-            reader("g", "Empty", &lag(5, "steady")).expect("told")["text"]
+            consumer_group_notice("g", "Empty", &lag(5, "steady")).expect("told")["text"]
                 .as_str()
                 .expect("text")
                 .contains("no member")
         );
-        let notice = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
+        let notice = consumer_group_notice("g", "Stable", &lag(5, "falling_behind")).expect("told");
         assert_eq!(notice["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
     }
 }

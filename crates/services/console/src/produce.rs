@@ -6,7 +6,7 @@
 
 use crate::dead_letters::{self, DeadLetterOrigin};
 use crate::filter::Headers;
-use crate::records::{OwnedRecord, PartitionAndOffset, read};
+use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
 use crate::response::{self, HandlerResult, HttpError, ok};
 use crate::{Service, UserContext, editing};
 use base64::Engine;
@@ -19,15 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of dead-letter records in one redrive request.
 const MAX_REDRIVE_RECORDS: usize = 5_000;
-const FIELDS: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
+const REQUEST_FIELD_NAMES: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
 /// Produces one record.
-pub(crate) async fn write(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn produce_record(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let fields = body.as_object().ok_or_else(|| HttpError::bad_request("a record must be a JSON object"))?;
-    if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
+    if let Some(unknown) = fields.keys().find(|name| !REQUEST_FIELD_NAMES.contains(&name.as_str())) {
         return Err(HttpError::bad_request(format!(
             "a record has no `{unknown}` field; valid fields: {}",
-            FIELDS.join(", ")
+            REQUEST_FIELD_NAMES.join(", ")
         )));
     }
     let like = match &body["like"] {
@@ -74,7 +74,7 @@ fn key_or_value_bytes(
     like: Option<(&Option<Vec<u8>>, &OwnedRecord)>,
 ) -> Result<Option<Vec<u8>>, HttpError> {
     let Some(input) = fields.get(name) else { return Ok(like.and_then(|(bytes, _)| bytes.clone())) };
-    let Some(text) = input["json"].as_str() else { return bytes(name, input) };
+    let Some(text) = input["json"].as_str() else { return decode_input_bytes(name, input) };
     let original = like.and_then(|(bytes, record)| Some((bytes.as_deref()?, record)));
     let (original, record) = original.ok_or_else(|| {
         HttpError::bad_request(format!(
@@ -116,7 +116,7 @@ async fn read_original(service: &Service, ctx: &UserContext, like: &Value) -> Re
         // Refuse to copy the record, because a copy in a topic without masking rules would expose the masked fields.
         return Err(HttpError::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
     }
-    let found = read(ctx, topic, &BTreeSet::from([position])).await?.remove(&position);
+    let found = read_records(ctx, topic, &BTreeSet::from([position])).await?.remove(&position);
     found.ok_or_else(|| HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1)))
 }
 
@@ -127,7 +127,7 @@ fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffse
 }
 
 /// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
-fn bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
+fn decode_input_bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
     let invalid = || HttpError::bad_request(format!("`{name}` must be null, {{\"text\": ..}} or {{\"base64\": ..}}"));
     match (input, input["text"].as_str(), input["base64"].as_str()) {
         (Value::Null, ..) => Ok(None),
@@ -141,7 +141,7 @@ fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
     let invalid = || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
     let header = |header: &Value| {
         let name = header["name"].as_str().ok_or_else(invalid)?;
-        Ok((name.to_owned(), bytes("header value", &header["value"])?))
+        Ok((name.to_owned(), decode_input_bytes("header value", &header["value"])?))
     };
     input.as_array().ok_or_else(invalid)?.iter().map(header).collect()
 }
@@ -158,7 +158,7 @@ pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, b
     }
     let positions = records.iter().map(|one| parse_position(&one["partition"], &one["offset"]).ok_or_else(invalid));
     let positions: BTreeSet<PartitionAndOffset> = positions.collect::<Result<_, _>>()?;
-    let dead_letters = read(ctx, topic, &positions).await?;
+    let dead_letters = read_records(ctx, topic, &positions).await?;
     let executes = body["execute"] == true;
     let (mut results, mut sent) = (Vec::new(), 0);
     for position in &positions {
@@ -219,7 +219,7 @@ async fn restore_original(
         };
         let position = (partition, offset);
         let found: BTreeMap<PartitionAndOffset, OwnedRecord> =
-            read(ctx, &origin.topic, &BTreeSet::from([position])).await?;
+            read_records(ctx, &origin.topic, &BTreeSet::from([position])).await?;
         let not_found =
             || HttpError::new(404, format!("{}-{partition} no longer has a record at offset {offset}", origin.topic));
         return found.into_values().next().ok_or_else(not_found);
@@ -242,12 +242,12 @@ pub(crate) fn now_ms() -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{bytes, parse_headers};
+    use super::{decode_input_bytes, parse_headers};
     use serde_json::json;
 
     #[test]
     fn json_null_produces_a_tombstone_but_text_null_does_not() {
-        let parse = |input| bytes("value", &input).expect("bytes");
+        let parse = |input| decode_input_bytes("value", &input).expect("bytes");
         assert_eq!(parse(json!(null)), None);
         assert_eq!(parse(json!({"text": "null"})), Some(b"null".to_vec()));
         assert_eq!(parse(json!({"text": ""})), Some(Vec::new()));
@@ -255,7 +255,7 @@ mod tests {
         for invalid in
             [json!("text"), json!({}), json!({"text": "a", "base64": "AA=="}), json!({"base64": "?"}), json!(5)]
         {
-            assert!(bytes("value", &invalid).is_err(), "{invalid}");
+            assert!(decode_input_bytes("value", &invalid).is_err(), "{invalid}");
         }
     }
 

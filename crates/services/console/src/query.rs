@@ -24,7 +24,7 @@ impl Query {
     }
 
     /// Parses a parameter with `FromStr`.
-    pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
+    pub(crate) fn get_parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
         let invalid = |value: &str| HttpError::bad_request(format!("invalid value `{value}` for `{name}`"));
         self.get(name).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
     }
@@ -35,8 +35,8 @@ impl Query {
 }
 
 /// Parses the request body as JSON. Returns `null` if the body is empty.
-pub(crate) async fn body(request: &mut Request) -> Result<Value, HttpError> {
-    let bytes = request.body().await?;
+pub(crate) async fn read_json_body(request: &mut Request) -> Result<Value, HttpError> {
+    let bytes = request.read_body().await?;
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
@@ -53,7 +53,10 @@ mod tests {
         let query = Query::parse("where=value.a+%3E+1%2B1&topic=a&topic=b%26c&empty=&n=7&live=false&x");
         assert_eq!(query.get("where"), Some("value.a > 1+1"));
         assert_eq!(query.get_all("topic").collect::<Vec<_>>(), ["a", "b&c"]);
-        assert_eq!((query.get("empty"), query.read::<i64>("n").expect("the number should parse")), (None, Some(7)));
-        assert!(!query.is_set("live") && query.is_set("n") && query.read::<i64>("where").is_err());
+        assert_eq!(
+            (query.get("empty"), query.get_parsed::<i64>("n").expect("the number should parse")),
+            (None, Some(7))
+        );
+        assert!(!query.is_set("live") && query.is_set("n") && query.get_parsed::<i64>("where").is_err());
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn parse_position(partition: &str, offset: &str) -> Result<PartitionA
 }
 
 /// Reads the records at the given positions. Deleted or nonexistent records are omitted.
-pub(crate) async fn read(
+pub(crate) async fn read_records(
     ctx: &UserContext,
     topic: &str,
     positions: &BTreeSet<PartitionAndOffset>,

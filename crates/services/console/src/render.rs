@@ -120,10 +120,11 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     if part.format() == "text" || part.format() == "binary" {
         return None;
     }
-    let value = json::field(value, "payload").filter(|_| json::field(value, "schema").is_some()).unwrap_or(value);
-    let has = |name: &str| json::field(value, name).is_some();
+    let value =
+        json::find_field(value, "payload").filter(|_| json::find_field(value, "schema").is_some()).unwrap_or(value);
+    let has = |name: &str| json::find_field(value, name).is_some();
     if has("op") && has("source") {
-        return Some(match json::field(value, "op").map(json::text).as_deref() {
+        return Some(match json::find_field(value, "op").map(json::unquote).as_deref() {
             Some("c") => "Debezium: row inserted",
             Some("u") => "Debezium: row updated",
             Some("d") => "Debezium: row deleted",
@@ -138,8 +139,8 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     if has("__faust") {
         return Some("Faust");
     }
-    json::field(&part.bytes, "payload")
-        .and(json::field(&part.bytes, "schema"))
+    json::find_field(&part.bytes, "payload")
+        .and(json::find_field(&part.bytes, "schema"))
         .map(|_| "Kafka Connect JSON with schema")
 }
 
@@ -151,18 +152,18 @@ pub(crate) struct RecordRenderer<'a> {
 
 impl RecordRenderer<'_> {
     pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
-        let part = self.read(record.key?, header(record, wire::KEY_HEADER));
-        Some(DecodedField { bytes: self.masks.key(part.bytes), schema: part.schema })
+        let part = self.decode_field(record.key?, header(record, wire::KEY_HEADER));
+        Some(DecodedField { bytes: self.masks.mask_key(part.bytes), schema: part.schema })
     }
 
     pub(crate) fn value<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
-        let part = self.read(record.value?, header(record, wire::VALUE_HEADER));
-        Some(DecodedField { bytes: self.masks.value(part.bytes), schema: part.schema })
+        let part = self.decode_field(record.value?, header(record, wire::VALUE_HEADER));
+        Some(DecodedField { bytes: self.masks.mask_value(part.bytes), schema: part.schema })
     }
 
     pub(crate) fn headers(&self, record: &RecordView<'_>) -> Headers {
         let seen = |(name, value): (Cow<'_, str>, Option<&[u8]>)| {
-            let value = value.map(|value| self.masks.header(&name, value).into_owned());
+            let value = value.map(|value| self.masks.mask_header(&name, value).into_owned());
             (name.into_owned(), value)
         };
         record.headers().map(seen).collect()
@@ -178,7 +179,7 @@ impl RecordRenderer<'_> {
         is_missing(record.key, wire::KEY_HEADER) || is_missing(record.value, wire::VALUE_HEADER)
     }
 
-    fn read<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
+    fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
         if header.is_none() && wire::split_schema_id(bytes).is_none() {
             return DecodedField::without_schema(Cow::Borrowed(bytes));
         }
@@ -214,7 +215,7 @@ impl RecordRenderer<'_> {
     }
 
     /// Formats a record as a list row.
-    pub(crate) fn row(&self, partition: i32, record: &RecordView<'_>) -> Value {
+    pub(crate) fn to_list_row(&self, partition: i32, record: &RecordView<'_>) -> Value {
         let (key, value) = (self.key(record), self.value(record));
         json!({
             "partition": partition,

@@ -6,7 +6,7 @@ use schema_formats::registry::RegistryError;
 use serde_json::{Value, json};
 use types::ErrorCode;
 
-pub(crate) const JSON: &str = "application/json";
+pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
 /// Content type for streamed responses, with one JSON object per line.
 pub(crate) const NDJSON_CONTENT_TYPE: &str = "application/x-ndjson";
 
@@ -88,7 +88,8 @@ impl From<RegistryError> for HttpError {
 
 /// Creates a 200 response with a JSON body.
 pub(crate) fn ok(json: &Value) -> ResponseWithHeaders {
-    Response { status: 200, content_type: Some(JSON.to_owned()), body: Body::from(json.to_string()) }.into()
+    Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body: Body::from(json.to_string()) }
+        .into()
 }
 
 /// Encodes an integer as a JSON number if every parser can represent it exactly, and as a string otherwise.

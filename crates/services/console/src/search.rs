@@ -65,7 +65,7 @@ impl SearchProgress {
         SearchProgress { started_at: now, last_report: now, total_offsets, read: 0, bytes: 0 }
     }
 
-    fn json(&self) -> Value {
+    fn to_json(&self) -> Value {
         let millis = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         json!({"offsets": self.read, "total_offsets": self.total_offsets, "bytes": self.bytes, "ms": millis})
     }
@@ -78,7 +78,7 @@ pub(crate) async fn handle_search(
     topic: &str,
     query: &Query,
 ) -> HandlerResult {
-    let criteria = SearchCriteria::read(query)?;
+    let criteria = SearchCriteria::from_query(query)?;
     let ranges = if criteria.is_tailing { Vec::new() } else { criteria.offset_ranges(&ctx.client, topic).await? };
     service.refresh_schemas().await;
     let (lines, body) = Body::streamed();
@@ -133,7 +133,7 @@ struct Search<'a> {
     newest: NewestMatches,
     /// The results of an unfiltered search, which are buffered instead of streamed because such a search finishes
     /// quickly. Holds at most the requested number of records.
-    buffered: BTreeMap<RecordSortKey, Value>,
+    buffered_results: BTreeMap<RecordSortKey, Value>,
 }
 
 async fn search(
@@ -163,22 +163,22 @@ async fn search(
         partitions: BTreeMap::new(),
         progress: SearchProgress::new(ranges.iter().map(|(_, range)| range.end - range.start).sum()),
         newest: NewestMatches::new(criteria.limit),
-        buffered: BTreeMap::new(),
+        buffered_results: BTreeMap::new(),
     };
     // Most producers partition by key hash, so search that partition first.
     let likely = criteria.partition_for_key(ranges.len());
     let (first, others): (Vec<_>, Vec<_>) = ranges.into_iter().partition(|(one, _)| Some(*one) == likely);
-    search.read(first).await?;
-    search.read(others).await?;
-    for (_, record) in search.buffered.iter().rev() {
+    search.scan_partitions(first).await?;
+    search.scan_partitions(others).await?;
+    for (_, record) in search.buffered_results.iter().rev() {
         send_line(output, &json!({"record": record})).await?;
     }
-    send_line(output, &json!({"end": search.progress.json()})).await
+    send_line(output, &json!({"end": search.progress.to_json()})).await
 }
 
 impl Search<'_> {
     /// Scans these partitions until they can yield no more results.
-    async fn read(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbort> {
+    async fn scan_partitions(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbort> {
         let first = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
             let mut scan = PartitionScan::new_backward(range, first);
@@ -220,9 +220,9 @@ impl Search<'_> {
         self.progress.bytes += bytes;
         state.bytes += bytes;
         if self.criteria.is_unfiltered() {
-            self.buffered.extend(found);
-            while self.buffered.len() > self.criteria.limit {
-                self.buffered.pop_first();
+            self.buffered_results.extend(found);
+            while self.buffered_results.len() > self.criteria.limit {
+                self.buffered_results.pop_first();
             }
         } else {
             for (_, record) in found.into_iter().rev() {
@@ -234,7 +234,7 @@ impl Search<'_> {
         }
         if records.next_offset() >= state.window.end {
             self.progress.read += state.window.end - state.window.start;
-            match state.next(&self.newest) {
+            match state.next_window_start(&self.newest) {
                 Some(start) => {
                     self.consumer.assign(self.topic, records.partition, Start::Offset(start)).await?;
                 }
@@ -243,7 +243,7 @@ impl Search<'_> {
         }
         if self.progress.last_report.elapsed() >= PROGRESS_INTERVAL {
             self.progress.last_report = Instant::now();
-            send_line(self.output, &json!({"progress": self.progress.json()})).await?;
+            send_line(self.output, &json!({"progress": self.progress.to_json()})).await?;
         }
         Ok(())
     }
@@ -284,7 +284,7 @@ impl PartitionSearchState {
                 && newest.try_insert(record.timestamp.0, records.partition, record.offset.0)
             {
                 let rank = (record.timestamp.0, records.partition, record.offset.0);
-                found.push((rank, renderer.row(records.partition, record)));
+                found.push((rank, renderer.to_list_row(records.partition, record)));
             }
             ControlFlow::Continue(())
         });
@@ -292,7 +292,7 @@ impl PartitionSearchState {
     }
 
     /// Returns the start of the next window, or `None` if the partition can yield no more results.
-    fn next(&mut self, newest: &NewestMatches) -> Option<i64> {
+    fn next_window_start(&mut self, newest: &NewestMatches) -> Option<i64> {
         self.scan.has_read(&self.window, self.bytes);
         if !newest.accepts_older_than(self.earliest_timestamp) {
             return None;
@@ -337,7 +337,7 @@ async fn tail(
             records.for_each(&mut |record| {
                 lacks_schema |= renderer.lacks_schema(record);
                 if criteria.matches(&renderer, records.partition, record) {
-                    found.push_back(renderer.row(records.partition, record));
+                    found.push_back(renderer.to_list_row(records.partition, record));
                 }
                 // Send only the newest matches from each fetch, because a user cannot read thousands of records per
                 // second.

@@ -12,7 +12,7 @@ const MAX_TOPICS_PER_REQUEST: usize = 500;
 
 /// Lists all topics. To keep the response small for clusters with thousands of topics, each topic is a JSON array
 /// without field names.
-pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn list_topics(ctx: &UserContext) -> HandlerResult {
     let row = |topic: &TopicMetadata| {
         let under_replicated = topic.partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count();
         let leaderless = topic.partitions.iter().filter(|one| one.leader < 0).count();
@@ -108,7 +108,7 @@ pub(crate) async fn get_topic(service: &Service, ctx: &UserContext, name: &str) 
     })))
 }
 
-pub(crate) async fn create(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn create_topic(ctx: &UserContext, body: &Value) -> HandlerResult {
     let name = body["name"].as_str().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| HttpError::bad_request("the topic `name` is required"))?;
     let number = |field: &str| match &body[field] {
@@ -132,7 +132,7 @@ pub(crate) async fn create(ctx: &UserContext, body: &Value) -> HandlerResult {
     Ok(ok(&json!({"name": name, "id": created.id.to_string()})))
 }
 
-pub(crate) async fn delete(ctx: &UserContext, name: &str) -> HandlerResult {
+pub(crate) async fn delete_topic(ctx: &UserContext, name: &str) -> HandlerResult {
     ctx.admin.delete_topic(name).await?;
     Ok(ok(&json!({})))
 }

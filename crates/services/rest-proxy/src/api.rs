@@ -3,10 +3,10 @@
 use schema_formats::openapi::{Endpoint, build_document as describe};
 use serde_json::{Value, json};
 
-pub(crate) const V2: &str = "application/vnd.kafka.v2+json";
-const JSON: &str = "application/json";
-const V2_JSON: &[&str] = &[V2];
-const V3_JSON: &[&str] = &[JSON];
+pub(crate) const V2_CONTENT_TYPE: &str = "application/vnd.kafka.v2+json";
+const JSON_CONTENT_TYPE: &str = "application/json";
+const V2_JSON: &[&str] = &[V2_CONTENT_TYPE];
+const V3_JSON: &[&str] = &[JSON_CONTENT_TYPE];
 /// Content types for the v2 embedded formats, in which keys and values share one format.
 const EMBEDDED_CONTENT_TYPES: &[&str] = &[
     "application/vnd.kafka.binary.v2+json",
@@ -17,84 +17,84 @@ const EMBEDDED_CONTENT_TYPES: &[&str] = &[
 ];
 
 /// The attributes of an ACL.
-const ACL: &[&str] =
+const ACL_ATTRIBUTES: &[&str] =
     &["resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission"];
 
-const fn v2(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+const fn v2_endpoint(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new(method, path, summary)
 }
 
-const fn v3(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+const fn v3_endpoint(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new(method, path, summary)
 }
 
 #[rustfmt::skip] // one endpoint per line
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
-    v2("GET", "/", "Checks that the proxy is running").response("Anything", V2_JSON),
-    v2("GET", "/brokers", "Lists broker IDs").response("Anything", V2_JSON),
-    v2("GET", "/topics", "Lists topics").response("Names", V2_JSON),
-    v2("GET", "/topics/{topic}", "Shows a topic").response("Anything", V2_JSON),
-    v2("POST", "/topics/{topic}", "Produces records").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions", "Lists partitions").response("Anything", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions/{partition}", "Shows a partition").response("Anything", V2_JSON),
-    v2("POST", "/topics/{topic}/partitions/{partition}", "Produces records to one partition").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions/{partition}/offsets", "Shows a partition's start and end offsets").response("Anything", V2_JSON),
-    v2("POST", "/consumers/{group}", "Creates a consumer instance").body("Consumer", V2_JSON).response("Anything", V2_JSON),
-    v2("DELETE", "/consumers/{group}/instances/{instance}", "Deletes a consumer instance"),
-    v2("GET", "/consumers/{group}/instances/{instance}/records", "Fetches records").query(&["timeout:integer", "max_bytes:integer"]).response("Anything", EMBEDDED_CONTENT_TYPES),
-    v2("GET", "/consumers/{group}/instances/{instance}/subscription", "Shows the subscribed topics").response("Anything", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/subscription", "Subscribes to topics").body("Subscription", V2_JSON),
-    v2("DELETE", "/consumers/{group}/instances/{instance}/subscription", "Unsubscribes from all topics"),
-    v2("GET", "/consumers/{group}/instances/{instance}/assignments", "Shows the assigned partitions").response("Partitions", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/assignments", "Assigns partitions to the consumer").body("Partitions", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/positions", "Seeks to the given offsets").body("Places", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/positions/beginning", "Seeks to the beginning of partitions").body("Partitions", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/positions/end", "Seeks to the end of partitions").body("Partitions", V2_JSON),
-    v2("GET", "/consumers/{group}/instances/{instance}/offsets", "Shows committed offsets").response("Places", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/offsets", "Commits the given offsets, or all consumed offsets if there is no body").body("Places", V2_JSON).response("Anything", V2_JSON),
-    v3("GET", "/v3/clusters", "Lists clusters (always one)").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}", "Shows the cluster").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers", "Lists brokers").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}", "Shows a broker").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs", "Lists the configs of a broker").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Shows a config of a broker").response("Resource", V3_JSON),
-    v3("PUT", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Sets a config of a broker").body("Value", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Resets a broker config to its default"),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/partition-replicas", "Lists the replicas of a broker").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/broker-configs", "Lists cluster-wide broker configs").response("Resource", V3_JSON),
-    v3("POST", "/v3/clusters/{cluster}/broker-configs:alter", "Alters cluster-wide broker configs in a batch").body("Anything", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/broker-configs/{name}", "Shows a cluster-wide broker config").response("Resource", V3_JSON),
-    v3("PUT", "/v3/clusters/{cluster}/broker-configs/{name}", "Sets a cluster-wide broker config").body("Value", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/broker-configs/{name}", "Resets a cluster-wide broker config to its default"),
-    v3("GET", "/v3/clusters/{cluster}/acls", "Lists ACLs").query(ACL).response("Resource", V3_JSON),
-    v3("POST", "/v3/clusters/{cluster}/acls", "Adds an ACL").body("Acl", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/acls", "Deletes the ACLs that match the given attributes").query(ACL).response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics", "Lists topics").response("Resource", V3_JSON),
-    v3("POST", "/v3/clusters/{cluster}/topics", "Creates a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}", "Shows a topic").response("Resource", V3_JSON),
-    v3("PATCH", "/v3/clusters/{cluster}/topics/{topic}", "Adds more partitions to a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/topics/{topic}", "Deletes a topic"),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/records", "Streams a topic as server-sent events, one per record").query(&["from", "partition:integer"]).response("Event", &[http_server::EVENTS]),
-    v3("POST", "/v3/clusters/{cluster}/topics/{topic}/records", "Produces records from a streamed request body, one JSON object per record").body("Record", V3_JSON).response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs", "Lists the configs of a topic").response("Resource", V3_JSON),
-    v3("POST", "/v3/clusters/{cluster}/topics/{topic}/configs:alter", "Alters topic configs in a batch").body("Anything", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Shows a config of a topic").response("Resource", V3_JSON),
-    v3("PUT", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Sets a config of a topic").body("Value", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Resets a topic config to its default"),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions", "Lists partitions").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}", "Shows a partition").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas", "Lists replicas").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas/{broker}", "Shows a replica").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", "Shows replica reassignments; use `-` for all topics or all partitions").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups", "Lists groups").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}", "Shows a group").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags", "Lists a consumer group's lag").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}", "Shows a consumer group's lag for a partition").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", "Shows a consumer group's maximum and total lag").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers", "Lists the members of a group").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}", "Shows a member of a group").response("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments", "Lists the partitions assigned to a member").response("Resource", V3_JSON),
-    v3("GET", "/openapi.json", "Shows this document").response("Anything", V3_JSON),
+    v2_endpoint("GET", "/", "Checks that the proxy is running").response("Anything", V2_JSON),
+    v2_endpoint("GET", "/brokers", "Lists broker IDs").response("Anything", V2_JSON),
+    v2_endpoint("GET", "/topics", "Lists topics").response("Names", V2_JSON),
+    v2_endpoint("GET", "/topics/{topic}", "Shows a topic").response("Anything", V2_JSON),
+    v2_endpoint("POST", "/topics/{topic}", "Produces records").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
+    v2_endpoint("GET", "/topics/{topic}/partitions", "Lists partitions").response("Anything", V2_JSON),
+    v2_endpoint("GET", "/topics/{topic}/partitions/{partition}", "Shows a partition").response("Anything", V2_JSON),
+    v2_endpoint("POST", "/topics/{topic}/partitions/{partition}", "Produces records to one partition").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
+    v2_endpoint("GET", "/topics/{topic}/partitions/{partition}/offsets", "Shows a partition's start and end offsets").response("Anything", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}", "Creates a consumer instance").body("Consumer", V2_JSON).response("Anything", V2_JSON),
+    v2_endpoint("DELETE", "/consumers/{group}/instances/{instance}", "Deletes a consumer instance"),
+    v2_endpoint("GET", "/consumers/{group}/instances/{instance}/records", "Fetches records").query(&["timeout:integer", "max_bytes:integer"]).response("Anything", EMBEDDED_CONTENT_TYPES),
+    v2_endpoint("GET", "/consumers/{group}/instances/{instance}/subscription", "Shows the subscribed topics").response("Anything", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/subscription", "Subscribes to topics").body("Subscription", V2_JSON),
+    v2_endpoint("DELETE", "/consumers/{group}/instances/{instance}/subscription", "Unsubscribes from all topics"),
+    v2_endpoint("GET", "/consumers/{group}/instances/{instance}/assignments", "Shows the assigned partitions").response("Partitions", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/assignments", "Assigns partitions to the consumer").body("Partitions", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/positions", "Seeks to the given offsets").body("Places", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/positions/beginning", "Seeks to the beginning of partitions").body("Partitions", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/positions/end", "Seeks to the end of partitions").body("Partitions", V2_JSON),
+    v2_endpoint("GET", "/consumers/{group}/instances/{instance}/offsets", "Shows committed offsets").response("Places", V2_JSON),
+    v2_endpoint("POST", "/consumers/{group}/instances/{instance}/offsets", "Commits the given offsets, or all consumed offsets if there is no body").body("Places", V2_JSON).response("Anything", V2_JSON),
+    v3_endpoint("GET", "/v3/clusters", "Lists clusters (always one)").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}", "Shows the cluster").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/brokers", "Lists brokers").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/brokers/{broker}", "Shows a broker").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs", "Lists the configs of a broker").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Shows a config of a broker").response("Resource", V3_JSON),
+    v3_endpoint("PUT", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Sets a config of a broker").body("Value", V3_JSON),
+    v3_endpoint("DELETE", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Resets a broker config to its default"),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/brokers/{broker}/partition-replicas", "Lists the replicas of a broker").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/broker-configs", "Lists cluster-wide broker configs").response("Resource", V3_JSON),
+    v3_endpoint("POST", "/v3/clusters/{cluster}/broker-configs:alter", "Alters cluster-wide broker configs in a batch").body("Anything", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/broker-configs/{name}", "Shows a cluster-wide broker config").response("Resource", V3_JSON),
+    v3_endpoint("PUT", "/v3/clusters/{cluster}/broker-configs/{name}", "Sets a cluster-wide broker config").body("Value", V3_JSON),
+    v3_endpoint("DELETE", "/v3/clusters/{cluster}/broker-configs/{name}", "Resets a cluster-wide broker config to its default"),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/acls", "Lists ACLs").query(ACL_ATTRIBUTES).response("Resource", V3_JSON),
+    v3_endpoint("POST", "/v3/clusters/{cluster}/acls", "Adds an ACL").body("Acl", V3_JSON),
+    v3_endpoint("DELETE", "/v3/clusters/{cluster}/acls", "Deletes the ACLs that match the given attributes").query(ACL_ATTRIBUTES).response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics", "Lists topics").response("Resource", V3_JSON),
+    v3_endpoint("POST", "/v3/clusters/{cluster}/topics", "Creates a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}", "Shows a topic").response("Resource", V3_JSON),
+    v3_endpoint("PATCH", "/v3/clusters/{cluster}/topics/{topic}", "Adds more partitions to a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
+    v3_endpoint("DELETE", "/v3/clusters/{cluster}/topics/{topic}", "Deletes a topic"),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/records", "Streams a topic as server-sent events, one per record").query(&["from", "partition:integer"]).response("Event", &[http_server::EVENT_STREAM_CONTENT_TYPE]),
+    v3_endpoint("POST", "/v3/clusters/{cluster}/topics/{topic}/records", "Produces records from a streamed request body, one JSON object per record").body("Record", V3_JSON).response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/configs", "Lists the configs of a topic").response("Resource", V3_JSON),
+    v3_endpoint("POST", "/v3/clusters/{cluster}/topics/{topic}/configs:alter", "Alters topic configs in a batch").body("Anything", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Shows a config of a topic").response("Resource", V3_JSON),
+    v3_endpoint("PUT", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Sets a config of a topic").body("Value", V3_JSON),
+    v3_endpoint("DELETE", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Resets a topic config to its default"),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions", "Lists partitions").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}", "Shows a partition").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas", "Lists replicas").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas/{broker}", "Shows a replica").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", "Shows replica reassignments; use `-` for all topics or all partitions").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups", "Lists groups").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}", "Shows a group").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags", "Lists a consumer group's lag").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}", "Shows a consumer group's lag for a partition").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", "Shows a consumer group's maximum and total lag").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers", "Lists the members of a group").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}", "Shows a member of a group").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments", "Lists the partitions assigned to a member").response("Resource", V3_JSON),
+    v3_endpoint("GET", "/openapi.json", "Shows this document").response("Anything", V3_JSON),
 ];
 
 pub(crate) fn openapi_document() -> Value {
@@ -124,7 +124,7 @@ pub(crate) fn openapi_document() -> Value {
             "consumer.request.timeout.ms": {},
         })),
         "Subscription": object(json!({"topics": list(text.clone())})),
-        "Acl": object(ACL.iter().map(|name| ((*name).to_owned(), text.clone())).collect()),
+        "Acl": object(ACL_ATTRIBUTES.iter().map(|name| ((*name).to_owned(), text.clone())).collect()),
         "Partitions": object(json!({"partitions": list(topic_partition)})),
         "Places": object(json!({"offsets": list(position)})),
         "Resource": object(json!({"kind": text, "metadata": {"type": "object"}, "data": list(json!({"type": "object"}))})),

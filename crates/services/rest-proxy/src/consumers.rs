@@ -26,14 +26,14 @@ use tokio::time::{Instant, timeout_at};
 const IDLE_MAX: Duration = Duration::from_secs(300);
 const MAX_CONSUMERS: usize = 1000;
 /// Default wait time of a request for records.
-const WAIT: Duration = Duration::from_secs(1);
+const DEFAULT_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Maximum record bytes in one response.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum record bytes in one fetch. They are buffered until the client requests them.
 const FETCH_BYTES_MAX: i32 = 4 * 1024 * 1024;
 /// The accepted consumer settings.
-const SETTINGS: [&str; 7] = [
+const CONSUMER_SETTING_NAMES: [&str; 7] = [
     "name",
     "id",
     "format",
@@ -61,8 +61,8 @@ struct Settings {
 }
 
 impl CreateConsumerRequest {
-    pub(crate) fn read(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
-        crate::reply::check_known_fields(body, &SETTINGS)?;
+    pub(crate) fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
+        crate::reply::check_known_fields(body, &CONSUMER_SETTING_NAMES)?;
         let text = |name: &str| body.get(name).and_then(Value::as_str);
         let invalid = |name: &str, value: &str, rule: &str| {
             let message = format!("Invalid value {value} for configuration {name}: {rule}");
@@ -90,8 +90,8 @@ impl CreateConsumerRequest {
             Some(other) => return Err(invalid("auto.commit.enable", other, "must be true or false")),
         };
         let min_bytes = number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
-        let wait =
-            number("consumer.request.timeout.ms", 0)?.map_or(WAIT, |millis| Duration::from_millis(millis as u64));
+        let wait = number("consumer.request.timeout.ms", 0)?
+            .map_or(DEFAULT_POLL_TIMEOUT, |millis| Duration::from_millis(millis as u64));
         let settings = Settings { format, start, auto_commit, min_bytes, wait };
         Ok(CreateConsumerRequest { name: text("name").or(text("id")).map(str::to_owned), settings })
     }
@@ -298,7 +298,7 @@ impl Instance {
 
     async fn handle_request(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
         match (request.method, request.path) {
-            ("GET", ["records"]) => self.records(proxy, request).await,
+            ("GET", ["records"]) => self.handle_get_records(proxy, request).await,
             ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
             ("GET", ["subscription"]) => Ok(Reply::ok(json!({"topics": self.reader.topics()}))),
             ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::no_content()),
@@ -309,7 +309,7 @@ impl Instance {
                 Ok(Reply::ok(json!({"partitions": assigned.collect::<Vec<_>>()})))
             }
             ("POST", ["positions"]) => {
-                for (tp, offset) in offsets(request.body)? {
+                for (tp, offset) in parse_offsets(request.body)? {
                     self.seek(tp, Start::Offset(offset)).await?;
                 }
                 Ok(Reply::no_content())
@@ -322,7 +322,7 @@ impl Instance {
                 Ok(Reply::no_content())
             }
             ("POST", ["offsets"]) => self.commit(proxy, request.body).await,
-            ("GET", ["offsets"]) => self.committed(proxy, request.body).await,
+            ("GET", ["offsets"]) => self.get_committed_offsets(proxy, request.body).await,
             (_, ["records" | "subscription" | "assignments" | "positions" | "offsets"]) => {
                 Err(ProxyError::method_not_allowed())
             }
@@ -354,7 +354,7 @@ impl Instance {
                 // session must last as long as the instance may be idle.
                 session_timeout: IDLE_MAX,
                 rebalance_timeout: IDLE_MAX,
-                consumer: self.settings.consumer(),
+                consumer: self.settings.to_consumer_options(),
             };
             self.reader = Reader::NotJoined(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
         }
@@ -366,7 +366,7 @@ impl Instance {
             return Err(mutually_exclusive_error());
         }
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
-        let mut consumer = Consumer::new(proxy.client.clone(), self.settings.consumer());
+        let mut consumer = Consumer::new(proxy.client.clone(), self.settings.to_consumer_options());
         for tp in &partitions {
             let start = committed.get(tp).map_or(self.settings.start, |committed| Start::Offset(committed.offset));
             consumer.assign(&tp.0, tp.1, start).await?;
@@ -396,7 +396,7 @@ impl Instance {
         }
     }
 
-    async fn records(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+    async fn handle_get_records(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
         if request.accept_format.is_some_and(|requested| requested != self.settings.format) {
             let message =
                 "The requested embedded data format does not match the deserializer for this consumer instance";
@@ -494,7 +494,7 @@ impl Instance {
     async fn commit(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         let read = match body {
             Value::Null => self.read.clone(),
-            body => offsets(body)?.into_iter().map(|(tp, offset)| (tp, offset + 1)).collect(),
+            body => parse_offsets(body)?.into_iter().map(|(tp, offset)| (tp, offset + 1)).collect(),
         };
         match &self.reader {
             _ if read.is_empty() => {}
@@ -508,7 +508,7 @@ impl Instance {
         Ok(Reply::ok(json!([])))
     }
 
-    async fn committed(&self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
+    async fn get_committed_offsets(&self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
         let requested = parse_partitions(body, "partitions")?;
         let offsets = requested.into_iter().filter_map(|tp| {
@@ -520,7 +520,7 @@ impl Instance {
 }
 
 impl Settings {
-    fn consumer(&self) -> ConsumerOptions {
+    fn to_consumer_options(&self) -> ConsumerOptions {
         ConsumerOptions {
             offset_reset: if self.start == Start::Latest {
                 OffsetResetPolicy::Latest
@@ -548,7 +548,7 @@ fn parse_partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, Pro
     body.get(name).and_then(Value::as_array).into_iter().flatten().map(parse_topic_partition).collect()
 }
 
-fn offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
+fn parse_offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
     let offset = |json: &Value| {
         let offset = json.get("offset").and_then(Value::as_i64);
         Ok((parse_topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?))

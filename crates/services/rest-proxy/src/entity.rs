@@ -93,7 +93,7 @@ impl ResolvedSchema {
             .schema
             .encode(data, JsonForm::Avro)
             .map_err(|reason| ProxyError::new(400, format!("Bad Request: {reason}")))?;
-        Ok(Some(wire::frame(self.id, &written)))
+        Ok(Some(wire::prefix_with_schema_id(self.id, &written)))
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct SchemaSelector<'a> {
 
 fn lookup_schema(state: &State, subject: &str, which: VersionSelector) -> Result<ResolvedSchema, ProxyError> {
     let version = state.version(subject, which, false)?;
-    let schema = Arc::new(state.schema(version)?);
+    let schema = Arc::new(state.parse_version_schema(version)?);
     Ok(ResolvedSchema {
         subject: subject.to_owned(),
         id: version.id,
@@ -122,7 +122,7 @@ fn lookup_schema(state: &State, subject: &str, which: VersionSelector) -> Result
 
 impl Proxy {
     /// Looks up or registers a schema. Defaults to the subject's latest version.
-    pub(crate) async fn schema(
+    pub(crate) async fn resolve_schema(
         &self,
         from: IpAddr,
         subject: &str,
@@ -132,16 +132,16 @@ impl Proxy {
         let subject = selector.subject.unwrap_or(subject).to_owned();
         let operation = if selector.text.is_some() { Operation::Write } else { Operation::Describe };
         let state = schemas.read().await?;
-        let mut needed = RequiredPermission::on_subject(&state, operation, &subject);
+        let mut needed = RequiredPermission::for_subject(&state, operation, &subject);
         if let (None, Some(id)) = (selector.text, selector.id) {
-            needed.extend(RequiredPermission::on_any_subject(&state.subjects_with_id(id, Some(&subject))));
+            needed.extend(RequiredPermission::for_any_subject(&state.subjects_with_id(id, Some(&subject))));
         }
-        self.user.check(from, &needed).await?;
+        self.user.check_permissions(from, &needed).await?;
         if let Some(text) = selector.text {
             let kind = selector.kind.unwrap_or(SchemaType::Avro);
             let schema =
                 NewSchema { text: text.to_owned(), kind: Some(kind.name().to_owned()), ..NewSchema::default() };
-            if state.parse(kind, text, &[]).is_err() {
+            if state.parse_schema(kind, text, &[]).is_err() {
                 let description = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
                 return Err(ProxyError::new(42205, format!("Invalid schema: {description}")));
             }
@@ -155,7 +155,7 @@ impl Proxy {
                         format!("Error serializing message. Error when registering schema. {}", reason.message),
                     )
                 };
-                schemas.change(change).await.map_err(to_error)?;
+                schemas.apply_change(change).await.map_err(to_error)?;
             }
             let state = schemas.read().await?;
             let found = state.lookup_schema(&subject, &schema, false, false)?;
@@ -164,7 +164,7 @@ impl Proxy {
         }
         if let Some(id) = selector.id {
             let version = state.schema_by_id(id, Some(&subject))?;
-            let schema = Arc::new(state.schema(version)?);
+            let schema = Arc::new(state.parse_version_schema(version)?);
             return Ok(ResolvedSchema { subject, id, version: version.version, kind: version.kind, schema });
         }
         lookup_schema(&state, &subject, selector.version.map_or(VersionSelector::Latest, VersionSelector::Number))

@@ -6,7 +6,7 @@
 use crate::Proxy;
 use crate::reply::{ProxyError, Reply, parse_number_param};
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
-use http_server::{Body, BodySender, EVENTS, Request, Response};
+use http_server::{Body, BodySender, EVENT_STREAM_CONTENT_TYPE, Request, Response};
 use record::RecordView;
 use schema_formats::wire;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub(crate) async fn stream_topic(proxy: Rc<Proxy>, topic: &str, request: &Reques
         Ok(mut follower) => {
             let (events, body) = Body::streamed();
             tokio::task::spawn_local(async move { follower.run(&proxy, &events).await });
-            Response { status: 200, content_type: Some(EVENTS.to_owned()), body }
+            Response { status: 200, content_type: Some(EVENT_STREAM_CONTENT_TYPE.to_owned()), body }
         }
     }
 }
@@ -120,7 +120,7 @@ impl TopicTailer {
                 .await;
             let data = json!({"partition_id": record.partition, "offset": record.offset, "timestamp": record.timestamp,
                 "key": key, "value": value});
-            events.send(event(&self.positions, &data).into()).await.ok()?;
+            events.send(format_event(&self.positions, &data).into()).await.ok()?;
         }
         if let Err(error) = read {
             // The remaining records in the batch cannot be decoded and a retry would not help, so send an error event.
@@ -149,7 +149,7 @@ impl BufferedRecord {
 
 /// Formats a server-sent event. The data is written as compact JSON, because a line break inside it would end the
 /// event's data early.
-fn event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
+fn format_event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
     let id: Vec<String> = positions.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
     format!("id: {}\ndata: {data}\n\n", id.join(","))
 }
@@ -165,14 +165,14 @@ fn parse_event_id(id: &str) -> BTreeMap<i32, i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{event, parse_event_id};
+    use super::{format_event, parse_event_id};
     use serde_json::json;
     use std::collections::BTreeMap;
 
     #[test]
     fn event_id_contains_resume_offset_of_every_partition() {
         let next = BTreeMap::from([(0, 7), (2, 0)]);
-        let text = event(&next, &json!({"value": "two\nlines"}));
+        let text = format_event(&next, &json!({"value": "two\nlines"}));
         assert_eq!(text, "id: 0:7,2:0\ndata: {\"value\":\"two\\nlines\"}\n\n");
         assert_eq!(parse_event_id("0:7,2:0"), next);
         assert_eq!(parse_event_id("x,1:-5,3:4"), BTreeMap::from([(3, 4)]));

@@ -19,7 +19,7 @@ use http_server::{Listener, Request, Response};
 use reply::{ProxyError, Reply};
 use schema_formats::data::Reader;
 use schema_formats::openapi::{EndpointMatch, match_endpoint};
-use schema_registry::{AuthConfig, Cluster, Schemas, User, Users};
+use schema_registry::{AuthConfig, Cluster, SchemaStore, User, Users};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -28,10 +28,10 @@ use tokio::sync::{Mutex, OnceCell};
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
-    const SERVICE: &str = "thalweg-rest-proxy";
+    const SERVICE_NAME: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
-    let users = Users::new(SERVICE, "RestProxy", auth_config, listener.is_public());
-    let client = schema_registry::connect(cluster, SERVICE).await;
+    let users = Users::new(SERVICE_NAME, "RestProxy", auth_config, listener.is_public());
+    let client = schema_registry::connect(cluster, SERVICE_NAME).await;
     let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
     let service = Rc::new(Service { users, shared, proxies: RefCell::default() });
     http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
@@ -72,7 +72,7 @@ impl Service {
 struct SharedState {
     client: Client,
     /// The cluster's schemas, loaded when the first record with a schema is seen.
-    schemas: OnceCell<Schemas>,
+    schemas: OnceCell<SchemaStore>,
     /// The decoder for schema-encoded records.
     reader: Mutex<Reader>,
     address: String,
@@ -97,8 +97,8 @@ impl Proxy {
         Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
     }
 
-    async fn schemas(&self) -> &Schemas {
-        self.shared.schemas.get_or_init(async || Schemas::open(self.shared.client.clone())).await
+    async fn schemas(&self) -> &SchemaStore {
+        self.shared.schemas.get_or_init(async || SchemaStore::open(self.shared.client.clone())).await
     }
 
     async fn brokers(&self) -> Result<Vec<BrokerNode>, ProxyError> {
@@ -106,13 +106,13 @@ impl Proxy {
         Ok(described.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced).map(|(broker, _)| broker).collect())
     }
 
-    fn cluster(&self) -> String {
+    fn cluster_id(&self) -> String {
         self.client.metadata().cluster_id.clone().unwrap_or_default()
     }
 
     /// Returns the proxy's base URL as seen by the client.
-    fn base(&self, request: &Request) -> String {
-        request.base(&self.shared.address)
+    fn base_url(&self, request: &Request) -> String {
+        request.base_url(&self.shared.address)
     }
 }
 
@@ -133,7 +133,7 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let error_response = |failure: ProxyError| {
         let reply = Reply::from(failure);
-        let content_type = if path.first() == Some(&"v3") { reply.content_type } else { api::V2 };
+        let content_type = if path.first() == Some(&"v3") { reply.content_type } else { api::V2_CONTENT_TYPE };
         Reply { content_type, ..reply }.into_response()
     };
     match match_endpoint(api::ENDPOINTS, &request.method, &path) {
@@ -146,7 +146,7 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
     }
     if let ["v3", rest @ ..] = path.as_slice() {
         if let ["clusters", cluster, "topics", topic, "records"] = rest {
-            let is_this_cluster = *cluster == proxy.cluster();
+            let is_this_cluster = *cluster == proxy.cluster_id();
             match request.method.as_str() {
                 "POST" | "GET" if !is_this_cluster => return Reply::from(ProxyError::not_found()).into_response(),
                 "POST" => return produce::stream(proxy, (*topic).to_owned(), request),
@@ -154,8 +154,8 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
                 _ => {}
             }
         }
-        let base = proxy.base(&request);
-        let body = match request.body().await {
+        let base = proxy.base_url(&request);
+        let body = match request.read_body().await {
             Ok(body) => body,
             Err(rejected) => return rejected.into(),
         };

@@ -5,7 +5,7 @@
 
 use crate::Proxy;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::reply::{JSON, ProxyError, check_known_fields};
+use crate::reply::{JSON_CONTENT_TYPE, ProxyError, check_known_fields};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, ProducerRecord};
@@ -21,9 +21,9 @@ const OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of records with a pending response.
 const MAX_PENDING_RECORDS: usize = 1000;
 /// The attributes of a record.
-const RECORD: [&str; 5] = ["partition_id", "headers", "key", "value", "timestamp"];
+const RECORD_ATTRIBUTES: [&str; 5] = ["partition_id", "headers", "key", "value", "timestamp"];
 /// The attributes of a key or a value.
-const ENTITY: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "schema_version"];
+const KEY_OR_VALUE_ATTRIBUTES: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "schema_version"];
 
 /// Starts streaming responses while the request body is still arriving.
 pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> Response {
@@ -34,7 +34,7 @@ pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> R
             ProduceStream { proxy: &proxy, client_ip: request.client_ip, topic: &topic, schemas, pending, responses };
         stream.run(&mut request).await;
     });
-    Response { status: 200, content_type: Some(JSON.to_owned()), body }
+    Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body }
 }
 
 /// A sent record and the fields of its response.
@@ -58,7 +58,7 @@ impl ProduceStream<'_> {
     async fn run(&mut self, request: &mut Request) -> Option<()> {
         let mut buffer: Vec<u8> = Vec::new();
         loop {
-            let chunk = match request.chunk().await {
+            let chunk = match request.next_chunk().await {
                 Ok(chunk) => chunk,
                 Err(rejected) => {
                     return self.send_response(ProxyError::new(rejected.status.into(), rejected.message).json()).await;
@@ -72,7 +72,7 @@ impl ProduceStream<'_> {
             if !is_end && !chunk.contains(&b'}') && buffer.len() < OBJECT_BYTES_MAX {
                 continue;
             }
-            let (objects, consumed, error) = read(&buffer, is_end);
+            let (objects, consumed, error) = parse_complete_objects(&buffer, is_end);
             buffer.drain(..consumed);
             for object in objects {
                 self.process_object(&object).await?;
@@ -101,7 +101,7 @@ impl ProduceStream<'_> {
     }
 
     async fn send(&mut self, object: &Value) -> Result<PendingProduce, ProxyError> {
-        check_known_fields(object, &RECORD)?;
+        check_known_fields(object, &RECORD_ATTRIBUTES)?;
         let partition = match object.get("partition_id") {
             None | Some(Value::Null) => None,
             Some(number) => Some(
@@ -152,7 +152,7 @@ impl ProduceStream<'_> {
         response: &mut Map<String, Value>,
     ) -> Result<Option<Vec<u8>>, ProxyError> {
         let Some(entity) = object.get(part).filter(|entity| !entity.is_null()) else { return Ok(None) };
-        check_known_fields(entity, &ENTITY)?;
+        check_known_fields(entity, &KEY_OR_VALUE_ATTRIBUTES)?;
         let text = |name: &str| entity.get(name).and_then(Value::as_str);
         let number =
             |name: &str| entity.get(name).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
@@ -184,7 +184,8 @@ impl ProduceStream<'_> {
                         id: number("schema_id"),
                         version: number("schema_version"),
                     };
-                    let known = self.proxy.schema(self.client_ip, &format!("{}-{part}", self.topic), &selector).await?;
+                    let known =
+                        self.proxy.resolve_schema(self.client_ip, &format!("{}-{part}", self.topic), &selector).await?;
                     self.schemas.insert(named.clone(), known);
                 }
                 let known = &self.schemas[&named];
@@ -208,7 +209,7 @@ impl ProduceStream<'_> {
             let response = match result {
                 Err(failure) => failure.json(),
                 Ok(metadata) => {
-                    let mut response = json!({"error_code": 200, "cluster_id": self.proxy.cluster(), "topic_name": self.topic,
+                    let mut response = json!({"error_code": 200, "cluster_id": self.proxy.cluster_id(), "topic_name": self.topic,
                         "partition_id": metadata.partition, "offset": metadata.offset});
                     if let Some(fields) = response.as_object_mut() {
                         fields.extend(sent.response);
@@ -228,7 +229,7 @@ impl ProduceStream<'_> {
 
 /// Parses the complete objects at the start of `buffer`. Returns them, the bytes consumed, and any syntax error. An
 /// incomplete last object is not an error unless `is_end` is set or it is too large.
-fn read(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
+fn parse_complete_objects(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
     let mut objects = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
     let (mut read, mut consumed) = (Vec::new(), 0);
     loop {
@@ -279,16 +280,16 @@ pub(crate) fn now() -> prost_types::Timestamp {
 
 #[cfg(test)]
 mod tests {
-    use super::read;
+    use super::parse_complete_objects;
     use serde_json::json;
 
     #[test]
     fn objects_are_parsed_as_soon_as_they_are_complete() {
         let buffer = br#"{"a": 1}{"a": 2} {"a": "#;
-        assert_eq!(read(buffer, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
-        let (objects, consumed, error) = read(buffer, true);
+        assert_eq!(parse_complete_objects(buffer, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
+        let (objects, consumed, error) = parse_complete_objects(buffer, true);
         assert_eq!((objects.len(), consumed, error.is_some()), (2, 16, true), "the body ended inside an object");
-        let (objects, _, error) = read(br#"{"a": 1} x {"a": 2}"#, false);
+        let (objects, _, error) = parse_complete_objects(br#"{"a": 1} x {"a": 2}"#, false);
         assert_eq!((objects.len(), error.is_some()), (1, true), "nothing should be parsed after a syntax error");
     }
 }

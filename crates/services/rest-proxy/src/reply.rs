@@ -6,7 +6,7 @@ use schema_formats::registry::RegistryError;
 use serde_json::{Value, json};
 use types::ErrorCode;
 
-pub(crate) const JSON: &str = "application/json";
+pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
 
 /// A complete response.
 pub(crate) struct Reply {
@@ -18,11 +18,11 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn ok(json: Value) -> Reply {
-        Reply { status: 200, content_type: JSON, json }
+        Reply { status: 200, content_type: JSON_CONTENT_TYPE, json }
     }
 
     pub(crate) fn no_content() -> Reply {
-        Reply { status: 204, content_type: JSON, json: Value::Null }
+        Reply { status: 204, content_type: JSON_CONTENT_TYPE, json: Value::Null }
     }
 
     pub(crate) fn into_response(self) -> Response {
@@ -36,7 +36,7 @@ impl Reply {
 
 impl From<ProxyError> for Reply {
     fn from(failure: ProxyError) -> Reply {
-        Reply { status: failure.status(), content_type: JSON, json: failure.json() }
+        Reply { status: failure.status(), content_type: JSON_CONTENT_TYPE, json: failure.json() }
     }
 }
 

@@ -1,10 +1,10 @@
 //! v2 API: topics, batch produce and consumers. The content type determines how records are embedded in the body.
 
 use crate::Proxy;
-use crate::api::V2;
+use crate::api::V2_CONTENT_TYPE;
 use crate::consumers::CreateConsumerRequest;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::reply::{JSON, ProxyError, Reply, check_known_fields};
+use crate::reply::{JSON_CONTENT_TYPE, ProxyError, Reply, check_known_fields};
 use client::{Delivery, Isolation, PartitionMetadata, ProducerRecord, TopicMetadata};
 use http_server::Request;
 use schema_formats::SchemaType;
@@ -20,10 +20,10 @@ const EMBEDDED_FORMATS: [(&str, Format); 5] = [
     ("application/vnd.kafka.protobuf.v2+json", Format::Schema(SchemaType::Protobuf)),
 ];
 /// The fields of a produce request.
-const PRODUCE: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_schema", "value_schema_id"];
+const PRODUCE_REQUEST_FIELDS: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_schema", "value_schema_id"];
 
 /// The attributes of a record.
-const RECORD: [&str; 3] = ["key", "value", "partition"];
+const RECORD_ATTRIBUTES: [&str; 3] = ["key", "value", "partition"];
 
 type HandlerResult = Result<Reply, ProxyError>;
 
@@ -43,14 +43,14 @@ struct V2Request<'a> {
 
 pub(crate) async fn handle_request(proxy: &Proxy, path: &[&str], mut request: Request) -> Reply {
     let bare = |text: Option<&str>| text.and_then(|text| text.split(';').next()).unwrap_or_default().trim().to_owned();
-    let (sent, accept) = (bare(request.content_type()), request.accept().unwrap_or_default().to_owned());
+    let (sent, accept) = (bare(request.content_type()), request.accept_header().unwrap_or_default().to_owned());
     let embedded = |name: &str| EMBEDDED_FORMATS.iter().find(|(known, _)| *known == name).copied();
-    let (base, client_ip) = (proxy.base(&request), request.client_ip);
-    let body = match request.body().await {
+    let (base, client_ip) = (proxy.base_url(&request), request.client_ip);
+    let body = match request.read_body().await {
         Ok(body) => body.to_vec(),
         Err(rejected) => return ProxyError::new(rejected.status.into(), rejected.message).into(),
     };
-    if !body.is_empty() && !sent.is_empty() && sent != V2 && embedded(&sent).is_none() {
+    if !body.is_empty() && !sent.is_empty() && sent != V2_CONTENT_TYPE && embedded(&sent).is_none() {
         return ProxyError::new(415, "HTTP 415 Unsupported Media Type").into();
     }
     let call = V2Request {
@@ -64,9 +64,9 @@ pub(crate) async fn handle_request(proxy: &Proxy, path: &[&str], mut request: Re
         body,
     };
     let reads_records = matches!(path, ["consumers", _, "instances", _, "records"]);
-    let content_type = call.accept.filter(|_| reads_records).map_or(V2, |(name, _)| name);
+    let content_type = call.accept.filter(|_| reads_records).map_or(V2_CONTENT_TYPE, |(name, _)| name);
     let mut reply = call.route(path).await.unwrap_or_else(Reply::from);
-    if reply.content_type == JSON {
+    if reply.content_type == JSON_CONTENT_TYPE {
         reply.content_type = content_type;
     }
     reply
@@ -90,24 +90,24 @@ impl V2Request<'_> {
                 let configs = admin.describe_configs(&client::ConfigResource::Topic((*name).to_owned())).await?;
                 let configs: Map<String, Value> =
                     configs.into_iter().map(|entry| (entry.name, json!(entry.value.unwrap_or_default()))).collect();
-                let partitions: Vec<Value> = topic.partitions.iter().map(partition).collect();
+                let partitions: Vec<Value> = topic.partitions.iter().map(partition_json).collect();
                 Ok(Reply::ok(json!({"name": name, "configs": configs, "partitions": partitions})))
             }
             ("GET", ["topics", name, "partitions", rest @ ..]) => {
-                self.partitions(&admin.describe_topic(name).await?, rest).await
+                self.route_partitions(&admin.describe_topic(name).await?, rest).await
             }
             ("POST", ["topics", name]) => self.produce(name, None).await,
             ("POST", ["topics", name, "partitions", number]) => {
                 self.produce(name, Some(number.parse().map_err(|_| ProxyError::not_found())?)).await
             }
             ("POST", ["consumers", group]) => {
-                let new = CreateConsumerRequest::read(&self.json()?)?;
+                let new = CreateConsumerRequest::from_json(&self.parse_json_body()?)?;
                 let name = self.proxy.consumers.create(group, &new)?;
                 let uri = format!("{}/consumers/{group}/instances/{name}", self.base);
                 Ok(Reply::ok(json!({"instance_id": name, "base_uri": uri})))
             }
             (method, ["consumers", group, "instances", name, rest @ ..]) => {
-                let body = if self.body.is_empty() { Value::Null } else { self.json()? };
+                let body = if self.body.is_empty() { Value::Null } else { self.parse_json_body()? };
                 let request = crate::consumers::InstanceRequest {
                     method,
                     path: rest,
@@ -124,7 +124,7 @@ impl V2Request<'_> {
         }
     }
 
-    fn json(&self) -> Result<Value, ProxyError> {
+    fn parse_json_body(&self) -> Result<Value, ProxyError> {
         if self.body.is_empty() {
             return Err(ProxyError::new(422, "the body must not be null (was null)"));
         }
@@ -132,14 +132,14 @@ impl V2Request<'_> {
             .map_err(|error| ProxyError::new(400, format!("the request body is not valid JSON: {error}")))
     }
 
-    async fn partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
+    async fn route_partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
         let find = |number: &str| {
             let found = topic.partitions.iter().find(|partition| partition.partition.to_string() == number);
             found.ok_or_else(|| ProxyError::new(40402, "Partition not found."))
         };
         Ok(Reply::ok(match path {
-            [] => topic.partitions.iter().map(partition).collect(),
-            [number] => partition(find(number)?),
+            [] => topic.partitions.iter().map(partition_json).collect(),
+            [number] => partition_json(find(number)?),
             [number, "offsets"] => {
                 let number = find(number)?.partition;
                 let range = self.proxy.client.offset_range(&topic.name, number, Isolation::ReadUncommitted).await?;
@@ -164,14 +164,14 @@ impl V2Request<'_> {
             (None, None) => Ok(None),
             _ => {
                 let selector = SchemaSelector { kind: Some(kind), text, id, ..SchemaSelector::default() };
-                self.proxy.schema(self.client_ip, &format!("{topic}-{part}"), &selector).await.map(Some)
+                self.proxy.resolve_schema(self.client_ip, &format!("{topic}-{part}"), &selector).await.map(Some)
             }
         }
     }
 
     async fn produce(&self, topic: &str, partition: Option<i32>) -> HandlerResult {
-        let body = self.json()?;
-        check_known_fields(&body, &PRODUCE)?;
+        let body = self.parse_json_body()?;
+        check_known_fields(&body, &PRODUCE_REQUEST_FIELDS)?;
         let records = body["records"].as_array().filter(|records| !records.is_empty());
         let records = records.ok_or_else(|| ProxyError::new(422, "records must not be empty (was [])"))?;
         let (key, value) = (self.schema(&body, topic, "key").await?, self.schema(&body, topic, "value").await?);
@@ -186,7 +186,7 @@ impl V2Request<'_> {
         // Encode all records before sending any, so that one invalid record fails the whole request.
         let mut ready = Vec::with_capacity(records.len());
         for record in records {
-            check_known_fields(record, &RECORD)?;
+            check_known_fields(record, &RECORD_ATTRIBUTES)?;
             let field = |name: &str| record.get(name).unwrap_or(&Value::Null);
             let record_partition = match field("partition") {
                 Value::Null => None,
@@ -231,7 +231,7 @@ impl V2Request<'_> {
     }
 }
 
-fn partition(partition: &PartitionMetadata) -> Value {
+fn partition_json(partition: &PartitionMetadata) -> Value {
     let replica = |broker: &i32| json!({"broker": broker, "leader": *broker == partition.leader, "in_sync": partition.isr.contains(broker)});
     let replicas: Vec<Value> = partition.replicas.iter().map(replica).collect();
     json!({"partition": partition.partition, "leader": partition.leader, "replicas": replicas})

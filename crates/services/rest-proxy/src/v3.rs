@@ -24,29 +24,32 @@ type HandlerResult = Result<Reply, ProxyError>;
 
 impl V3Request<'_> {
     pub(crate) async fn route(&self, path: &[&str]) -> HandlerResult {
-        let cluster = self.proxy.cluster();
+        let cluster = self.proxy.cluster_id();
         match path {
             ["clusters"] => {
-                self.get(async || Ok(self.list("KafkaClusterList", "/v3/clusters", vec![self.cluster()]))).await
+                self.handle_get_only(async || {
+                    Ok(self.list_json("KafkaClusterList", "/v3/clusters", vec![self.cluster_json()]))
+                })
+                .await
             }
             ["clusters", id, ..] if *id != cluster => Err(ProxyError::not_found()),
-            ["clusters", _] => self.get(async || Ok(self.cluster())).await,
-            ["clusters", _, "brokers", rest @ ..] => self.brokers(rest).await,
-            ["clusters", _, "topics", rest @ ..] => self.topics(rest).await,
-            ["clusters", _, "consumer-groups", rest @ ..] => self.groups(rest).await,
-            ["clusters", _, "acls"] => self.acls().await,
-            ["clusters", _, "broker-configs:alter"] => self.alter(&default_broker_resource()).await,
-            ["clusters", _, "broker-configs", rest @ ..] => self.configs(&default_broker_resource(), rest).await,
+            ["clusters", _] => self.handle_get_only(async || Ok(self.cluster_json())).await,
+            ["clusters", _, "brokers", rest @ ..] => self.route_brokers(rest).await,
+            ["clusters", _, "topics", rest @ ..] => self.route_topics(rest).await,
+            ["clusters", _, "consumer-groups", rest @ ..] => self.route_groups(rest).await,
+            ["clusters", _, "acls"] => self.route_acls().await,
+            ["clusters", _, "broker-configs:alter"] => self.alter_configs(&default_broker_resource()).await,
+            ["clusters", _, "broker-configs", rest @ ..] => self.route_configs(&default_broker_resource(), rest).await,
             _ => Err(ProxyError::not_found()),
         }
     }
 
-    async fn get(&self, handler: impl AsyncFnOnce() -> Result<Value, ProxyError>) -> HandlerResult {
+    async fn handle_get_only(&self, handler: impl AsyncFnOnce() -> Result<Value, ProxyError>) -> HandlerResult {
         if self.method == "GET" { Ok(Reply::ok(handler().await?)) } else { Err(ProxyError::method_not_allowed()) }
     }
 
     /// Parses the body, rejecting fields that are not in `known`.
-    fn json(&self, known: &[&str]) -> Result<Value, ProxyError> {
+    fn parse_json_body(&self, known: &[&str]) -> Result<Value, ProxyError> {
         let json = serde_json::from_slice(self.body);
         let json =
             json.map_err(|error| ProxyError::new(400, format!("the request body is not valid JSON: {error}")))?;
@@ -55,18 +58,18 @@ impl V3Request<'_> {
     }
 
     /// Returns the cluster's path with `rest` appended.
-    fn path(&self, rest: &str) -> String {
-        format!("/v3/clusters/{}{rest}", self.proxy.cluster())
+    fn cluster_path(&self, rest: &str) -> String {
+        format!("/v3/clusters/{}{rest}", self.proxy.cluster_id())
     }
 
     fn related_link(&self, rest: &str) -> Value {
-        json!({"related": format!("{}{}", self.base, self.path(rest))})
+        json!({"related": format!("{}{}", self.base, self.cluster_path(rest))})
     }
 
     /// Builds a resource object. `name` is the suffix of its Confluent resource name (CRN).
-    fn resource(&self, kind: &str, path: &str, name: &str, fields: Value) -> Value {
-        let cluster = self.proxy.cluster();
-        let metadata = json!({"self": format!("{}{}", self.base, self.path(path)), "resource_name": format!("crn:///kafka={cluster}{name}")});
+    fn resource_json(&self, kind: &str, path: &str, name: &str, fields: Value) -> Value {
+        let cluster = self.proxy.cluster_id();
+        let metadata = json!({"self": format!("{}{}", self.base, self.cluster_path(path)), "resource_name": format!("crn:///kafka={cluster}{name}")});
         let mut resource = json!({"kind": kind, "metadata": metadata, "cluster_id": cluster});
         if let (Some(resource), Value::Object(fields)) = (resource.as_object_mut(), fields) {
             resource.extend(fields);
@@ -74,13 +77,13 @@ impl V3Request<'_> {
         resource
     }
 
-    fn list(&self, kind: &str, path: &str, data: Vec<Value>) -> Value {
+    fn list_json(&self, kind: &str, path: &str, data: Vec<Value>) -> Value {
         json!({"kind": kind, "metadata": {"self": format!("{}{path}", self.base), "next": null}, "data": data})
     }
 
-    fn cluster(&self) -> Value {
+    fn cluster_json(&self) -> Value {
         let controller = self.proxy.client.metadata().controller_id;
-        self.resource(
+        self.resource_json(
             "KafkaCluster",
             "",
             "",
@@ -96,11 +99,11 @@ impl V3Request<'_> {
         )
     }
 
-    async fn brokers(&self, path: &[&str]) -> HandlerResult {
+    async fn route_brokers(&self, path: &[&str]) -> HandlerResult {
         let brokers = self.proxy.brokers().await?;
         let broker = |broker: &client::BrokerNode| {
             let path = format!("/brokers/{}", broker.id);
-            self.resource(
+            self.resource_json(
                 "KafkaBroker",
                 &path,
                 &format!("/broker={}", broker.id),
@@ -115,12 +118,16 @@ impl V3Request<'_> {
             |id: &str| brokers.iter().find(|broker| broker.id.to_string() == id).ok_or_else(ProxyError::not_found);
         match path {
             [] => {
-                self.get(async || {
-                    Ok(self.list("KafkaBrokerList", &self.path("/brokers"), brokers.iter().map(broker).collect()))
+                self.handle_get_only(async || {
+                    Ok(self.list_json(
+                        "KafkaBrokerList",
+                        &self.cluster_path("/brokers"),
+                        brokers.iter().map(broker).collect(),
+                    ))
                 })
                 .await
             }
-            [id] => self.get(async || Ok(broker(known(id)?))).await,
+            [id] => self.handle_get_only(async || Ok(broker(known(id)?))).await,
             [id, "configs", rest @ ..] => {
                 let id = known(id)?.id;
                 let location = ConfigurableResource {
@@ -130,54 +137,54 @@ impl V3Request<'_> {
                     name: format!("/broker={id}/config"),
                     field: ("broker_id", json!(id)),
                 };
-                self.configs(&location, rest).await
+                self.route_configs(&location, rest).await
             }
             [id, "partition-replicas"] => {
                 let id = known(id)?.id;
                 let mut replicas = Vec::new();
                 for topic in self.proxy.admin.list_topics().await? {
                     let hosted = topic.partitions.iter().filter(|partition| partition.replicas.contains(&id));
-                    replicas.extend(hosted.map(|partition| self.replica(&topic.name, partition, id)));
+                    replicas.extend(hosted.map(|partition| self.replica_json(&topic.name, partition, id)));
                 }
-                let path = self.path(&format!("/brokers/{id}/partition-replicas"));
-                self.get(async || Ok(self.list("KafkaReplicaList", &path, replicas))).await
+                let path = self.cluster_path(&format!("/brokers/{id}/partition-replicas"));
+                self.handle_get_only(async || Ok(self.list_json("KafkaReplicaList", &path, replicas))).await
             }
             _ => Err(ProxyError::not_found()),
         }
     }
 
-    async fn topics(&self, path: &[&str]) -> HandlerResult {
+    async fn route_topics(&self, path: &[&str]) -> HandlerResult {
         let admin = &self.proxy.admin;
         match (self.method, path) {
             ("GET", []) => {
                 let topics = admin.list_topics().await?;
-                let topics = topics.iter().map(|topic| self.topic(topic)).collect();
-                Ok(Reply::ok(self.list("KafkaTopicList", &self.path("/topics"), topics)))
+                let topics = topics.iter().map(|topic| self.topic_json(topic)).collect();
+                Ok(Reply::ok(self.list_json("KafkaTopicList", &self.cluster_path("/topics"), topics)))
             }
             ("POST", []) => self.create_topic().await,
-            ("GET", [name]) => Ok(Reply::ok(self.topic(&admin.describe_topic(name).await?))),
+            ("GET", [name]) => Ok(Reply::ok(self.topic_json(&admin.describe_topic(name).await?))),
             ("DELETE", [name]) => {
                 admin.delete_topic(name).await?;
                 Ok(Reply::no_content())
             }
             ("PATCH", [name]) => {
-                let count = parse_number_field(&self.json(&["partitions_count"])?, "partitions_count")?;
+                let count = parse_number_field(&self.parse_json_body(&["partitions_count"])?, "partitions_count")?;
                 let count = count.ok_or_else(|| ProxyError::new(400, "partitions_count is missing"))?;
                 admin.create_partitions(name, count, false).await?;
-                Ok(Reply::ok(self.topic(&admin.describe_topic(name).await?)))
+                Ok(Reply::ok(self.topic_json(&admin.describe_topic(name).await?)))
             }
-            ("POST", [name, "configs:alter"]) => self.alter(&topic_configs(name)).await,
-            (_, [name, "configs", rest @ ..]) => self.configs(&topic_configs(name), rest).await,
+            ("POST", [name, "configs:alter"]) => self.alter_configs(&topic_configs(name)).await,
+            (_, [name, "configs", rest @ ..]) => self.route_configs(&topic_configs(name), rest).await,
             ("GET", [name, "partitions", number, "reassignment"]) => self.list_reassignments(name, number).await,
-            ("GET", [name, "partitions", rest @ ..]) => self.partitions(&admin.describe_topic(name).await?, rest),
+            ("GET", [name, "partitions", rest @ ..]) => self.route_partitions(&admin.describe_topic(name).await?, rest),
             (_, [] | [_]) => Err(ProxyError::method_not_allowed()),
             _ => Err(ProxyError::not_found()),
         }
     }
 
-    fn topic(&self, topic: &TopicMetadata) -> Value {
+    fn topic_json(&self, topic: &TopicMetadata) -> Value {
         let path = format!("/topics/{}", topic.name);
-        self.resource(
+        self.resource_json(
             "KafkaTopic",
             &path,
             &format!("/topic={}", topic.name),
@@ -196,7 +203,7 @@ impl V3Request<'_> {
 
     async fn create_topic(&self) -> HandlerResult {
         let known = ["topic_name", "partitions_count", "replication_factor", "configs", "validate_only"];
-        let body = self.json(&known)?;
+        let body = self.parse_json_body(&known)?;
         let name = body.get("topic_name").and_then(Value::as_str);
         let name = name.ok_or_else(|| ProxyError::new(400, "topic_name is missing"))?.to_owned();
         let validate_only = match body.get("validate_only") {
@@ -217,17 +224,18 @@ impl V3Request<'_> {
         let created = self.proxy.admin.create_topic(&topic, validate_only).await?;
         if !validate_only {
             let described = self.proxy.admin.describe_topic(&name).await?;
-            return Ok(Reply { status: 201, ..Reply::ok(self.topic(&described)) });
+            return Ok(Reply { status: 201, ..Reply::ok(self.topic_json(&described)) });
         }
-        let mut resource = self.topic(&TopicMetadata { name, id: created.id, internal: false, partitions: Vec::new() });
+        let mut resource =
+            self.topic_json(&TopicMetadata { name, id: created.id, internal: false, partitions: Vec::new() });
         resource["partitions_count"] = json!(created.partitions);
         resource["replication_factor"] = json!(created.replication_factor);
         Ok(Reply::ok(resource))
     }
 
-    fn replica(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Value {
+    fn replica_json(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Value {
         let number = partition.partition;
-        self.resource(
+        self.resource_json(
             "KafkaReplica",
             &format!("/topics/{topic}/partitions/{number}/replicas/{broker}"),
             &format!("/topic={topic}/partition={number}/replica={broker}"),
@@ -239,12 +247,12 @@ impl V3Request<'_> {
         )
     }
 
-    fn partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
+    fn route_partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
         let location =
             |partition: &PartitionMetadata| format!("/topics/{}/partitions/{}", topic.name, partition.partition);
         let to_json = |partition: &PartitionMetadata| {
             let path = location(partition);
-            self.resource(
+            self.resource_json(
                 "KafkaPartition",
                 &path,
                 &format!("/topic={}/partition={}", topic.name, partition.partition),
@@ -262,26 +270,33 @@ impl V3Request<'_> {
         };
         Ok(Reply::ok(match path {
             [] => {
-                let path = self.path(&format!("/topics/{}/partitions", topic.name));
-                self.list("KafkaPartitionList", &path, topic.partitions.iter().map(to_json).collect())
+                let path = self.cluster_path(&format!("/topics/{}/partitions", topic.name));
+                self.list_json("KafkaPartitionList", &path, topic.partitions.iter().map(to_json).collect())
             }
             [number] => to_json(find(number)?),
             [number, "replicas"] => {
                 let partition = find(number)?;
-                let replicas =
-                    partition.replicas.iter().map(|broker| self.replica(&topic.name, partition, *broker)).collect();
-                self.list("KafkaReplicaList", &self.path(&format!("{}/replicas", location(partition))), replicas)
+                let replicas = partition
+                    .replicas
+                    .iter()
+                    .map(|broker| self.replica_json(&topic.name, partition, *broker))
+                    .collect();
+                self.list_json(
+                    "KafkaReplicaList",
+                    &self.cluster_path(&format!("{}/replicas", location(partition))),
+                    replicas,
+                )
             }
             [number, "replicas", broker] => {
                 let partition = find(number)?;
                 let broker = partition.replicas.iter().find(|replica| replica.to_string() == **broker);
-                self.replica(&topic.name, partition, *broker.ok_or_else(ProxyError::not_found)?)
+                self.replica_json(&topic.name, partition, *broker.ok_or_else(ProxyError::not_found)?)
             }
             _ => return Err(ProxyError::not_found()),
         }))
     }
 
-    async fn configs(&self, resource: &ConfigurableResource, path: &[&str]) -> HandlerResult {
+    async fn route_configs(&self, resource: &ConfigurableResource, path: &[&str]) -> HandlerResult {
         let admin = &self.proxy.admin;
         let set = async |name: &str, value: Option<String>| {
             admin.alter_configs(&resource.resource, &BTreeMap::from([(name.to_owned(), value)])).await?;
@@ -290,16 +305,20 @@ impl V3Request<'_> {
         match (self.method, path) {
             ("GET", []) => {
                 let entries = admin.describe_configs(&resource.resource).await?;
-                let data = entries.iter().map(|entry| self.config(resource, entry)).collect();
-                Ok(Reply::ok(self.list(&format!("{}List", resource.kind), &self.path(&resource.path), data)))
+                let data = entries.iter().map(|entry| self.config_json(resource, entry)).collect();
+                Ok(Reply::ok(self.list_json(
+                    &format!("{}List", resource.kind),
+                    &self.cluster_path(&resource.path),
+                    data,
+                )))
             }
             ("GET", [name]) => {
                 let entries = admin.describe_configs(&resource.resource).await?;
                 let entry = entries.iter().find(|entry| entry.name == *name).ok_or_else(ProxyError::not_found)?;
-                Ok(Reply::ok(self.config(resource, entry)))
+                Ok(Reply::ok(self.config_json(resource, entry)))
             }
             ("PUT", [name]) => {
-                let body = self.json(&["value"])?;
+                let body = self.parse_json_body(&["value"])?;
                 let value = body
                     .get("value")
                     .and_then(scalar_to_string)
@@ -312,21 +331,21 @@ impl V3Request<'_> {
         }
     }
 
-    fn config(&self, resource: &ConfigurableResource, entry: &ConfigEntry) -> Value {
+    fn config_json(&self, resource: &ConfigurableResource, entry: &ConfigEntry) -> Value {
         let synonyms: Vec<Value> = entry
             .synonyms
             .iter()
             .map(|one| json!({"name": one.name, "value": one.value, "source": one.source.name()}))
             .collect();
         let path = format!("{}/{}", resource.path, entry.name);
-        self.resource(resource.kind, &path, &format!("{}={}", resource.name, entry.name), json!({
+        self.resource_json(resource.kind, &path, &format!("{}={}", resource.name, entry.name), json!({
             "name": entry.name, "value": entry.value, "is_read_only": entry.read_only, "is_sensitive": entry.sensitive,
             "source": entry.source.name(), "synonyms": synonyms, resource.field.0: resource.field.1, "is_default": entry.source.is_default(),
         }))
     }
 
-    async fn alter(&self, resource: &ConfigurableResource) -> HandlerResult {
-        let changes = parse_config_changes(self.json(&["data"])?.get("data"))?;
+    async fn alter_configs(&self, resource: &ConfigurableResource) -> HandlerResult {
+        let changes = parse_config_changes(self.parse_json_body(&["data"])?.get("data"))?;
         self.proxy.admin.alter_configs(&resource.resource, &changes).await?;
         Ok(Reply::no_content())
     }

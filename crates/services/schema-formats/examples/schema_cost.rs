@@ -15,19 +15,19 @@ use thalweg_schema_formats::{schema_id_validator, wire};
 use types::Timestamp;
 
 /// Records per batch.
-const BATCH: usize = 1_000;
-const SCHEMAS: usize = 10_000;
+const RECORDS_PER_BATCH: usize = 1_000;
+const SCHEMA_COUNT: usize = 10_000;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [mode, count] = &arguments[..] else { panic!("usage: cost check|check-lz4|check-zstd|load|look-up COUNT") };
     let count: usize = count.parse().expect("COUNT should be a number");
     match mode.as_str() {
-        "check" => check(count, Compression::NONE),
-        "check-lz4" => check(count, Compression::new(Codec::Lz4)),
-        "check-zstd" => check(count, Compression::new(Codec::Zstd)),
+        "check" => bench_record_check(count, Compression::NONE),
+        "check-lz4" => bench_record_check(count, Compression::new(Codec::Lz4)),
+        "check-zstd" => bench_record_check(count, Compression::new(Codec::Zstd)),
         "load" => {
-            let records = register_subjects(SCHEMAS.min(count)).1;
+            let records = register_subjects(SCHEMA_COUNT.min(count)).1;
             let mut state = State::default();
             for (key, value) in records.iter().cycle().take(count) {
                 state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes), Timestamp(1));
@@ -35,10 +35,10 @@ fn main() {
             println!("{count} schemas, {} ids", state.highest_id(None));
         }
         "look-up" => {
-            let state = register_subjects(SCHEMAS).0;
+            let state = register_subjects(SCHEMA_COUNT).0;
             let mut bytes = 0;
             for number in 0..count {
-                let path = format!("/schemas/ids/{}", number * 7 % SCHEMAS + 1);
+                let path = format!("/schemas/ids/{}", number * 7 % SCHEMA_COUNT + 1);
                 let request = Request { method: "GET", path: &path, ..Request::default() };
                 let RouteOutcome::Respond(response) = respond(&state, "cluster", &request) else {
                     panic!("a lookup should not change the state")
@@ -72,17 +72,17 @@ fn register_subjects(count: usize) -> (State, Records) {
     (state, records)
 }
 
-fn check(count: usize, compression: Compression) {
-    let state = register_subjects(SCHEMAS).0;
+fn bench_record_check(count: usize, compression: Compression) {
+    let state = register_subjects(SCHEMA_COUNT).0;
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
-    let value = wire::frame(7_001, &[b'x'; 95]);
-    for number in 0..BATCH as i64 {
+    let value = wire::prefix_with_schema_id(7_001, &[b'x'; 95]);
+    for number in 0..RECORDS_PER_BATCH as i64 {
         builder.append(&NewRecord { timestamp: Timestamp(number), key: None, value: Some(&value), headers: &[] });
     }
     let bytes = builder.build();
     let (batch, _) = BatchView::parse(&bytes).expect("the batch should parse");
     let (mut scratch, mut rejected) = (Scratch::default(), 0);
-    for _ in 0..count / BATCH {
+    for _ in 0..count / RECORDS_PER_BATCH {
         let mut validator = schema_id_validator(state.clone(), "topic-7000", (false, true));
         let visit = |record: &record::RecordView<'_>| {
             rejected += usize::from(validator(record).is_some());

@@ -15,7 +15,7 @@ mod print;
 mod resolve;
 mod value;
 
-use crate::parsing::{Import, Invalid};
+use crate::parsing::{Import, ValidationError};
 pub(crate) use compatibility::find_incompatibilities;
 use serde_json::{Map, Value as Json};
 pub use value::{JsonForm, Value};
@@ -118,7 +118,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid Avro schema.
-    pub fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
+    pub fn parse(text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
         parse::parse(text, imports)
     }
 
@@ -144,7 +144,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the bytes are not exactly one valid value.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Value, Invalid> {
+    pub fn decode(&self, bytes: &[u8]) -> Result<Value, ValidationError> {
         decode::decode(self, bytes)
     }
 
@@ -153,7 +153,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if this schema cannot represent the value.
-    pub fn resolve(&self, writer: &Schema, value: Value) -> Result<Value, Invalid> {
+    pub fn resolve(&self, writer: &Schema, value: Value) -> Result<Value, ValidationError> {
         resolve::resolve(self, writer, value)
     }
 
@@ -161,7 +161,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the JSON does not match the schema.
-    pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
+    pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
         encode::encode(self, json, form)
     }
 

@@ -1,7 +1,7 @@
 //! Converts between record data and JSON, using the schema that the data references.
 
 use crate::avro::JsonForm;
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 use crate::registry::{Guid, State, Version};
 use crate::schema::Schema;
 use crate::wire;
@@ -17,18 +17,17 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the data was not written with this schema.
-    pub fn decode(&self, data: &[u8], form: JsonForm) -> Result<Json, Invalid> {
+    pub fn decode(&self, data: &[u8], form: JsonForm) -> Result<Json, ValidationError> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
                 Ok(data.iter().copied().map(char::from).collect::<String>().into())
             }
             Schema::Avro(schema) => Ok(schema.to_json(&schema.decode(data)?, form)),
-            Schema::Json(_) => {
-                serde_json::from_slice(data).map_err(|error| Invalid(format!("the data is not valid JSON: {error}")))
-            }
+            Schema::Json(_) => serde_json::from_slice(data)
+                .map_err(|error| ValidationError(format!("the data is not valid JSON: {error}"))),
             Schema::Protobuf(schema) => {
                 let indexes = wire::read_message_indexes(data)
-                    .ok_or_else(|| Invalid("the data has no valid Protobuf message indexes".to_owned()))?;
+                    .ok_or_else(|| ValidationError("the data has no valid Protobuf message indexes".to_owned()))?;
                 schema.decode(&indexes.0, indexes.1)
             }
         }
@@ -38,14 +37,15 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the JSON does not match the schema.
-    pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
+    pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
-                let text = json.as_str().ok_or_else(|| Invalid("expected the bytes as a JSON string".to_owned()))?;
+                let text =
+                    json.as_str().ok_or_else(|| ValidationError("expected the bytes as a JSON string".to_owned()))?;
                 text.chars()
                     .map(|c| {
                         u8::try_from(u32::from(c))
-                            .map_err(|_| Invalid(format!("character {c} is out of range for a byte")))
+                            .map_err(|_| ValidationError(format!("character {c} is out of range for a byte")))
                     })
                     .collect()
             }
@@ -55,7 +55,7 @@ impl Schema {
                 Ok(json.to_string().into_bytes())
             }
             Schema::Protobuf(schema) => {
-                let mut data = wire::indexes(&[0]);
+                let mut data = wire::encode_message_indexes(&[0]);
                 data.extend(schema.encode(&[0], json)?);
                 Ok(data)
             }
@@ -89,9 +89,10 @@ impl Reader {
         &mut self,
         bytes: &[u8],
         header: Option<&[u8]>,
-    ) -> Result<Option<SchemaAndPayload>, Invalid> {
+    ) -> Result<Option<SchemaAndPayload>, ValidationError> {
         if let Some((guid, indexes)) = header.and_then(wire::split_header_guid) {
-            let id = self.id_for_guid(guid).ok_or_else(|| Invalid(format!("schema {guid} is not registered")))?;
+            let id =
+                self.id_for_guid(guid).ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
         match wire::split_schema_id(bytes) {
@@ -108,12 +109,15 @@ impl Reader {
         self.state.schema_by_guid(&guid.to_string()).ok().map(|(version, _)| version.id)
     }
 
-    fn schema(&mut self, id: i32) -> Result<Arc<Schema>, Invalid> {
+    fn schema(&mut self, id: i32) -> Result<Arc<Schema>, ValidationError> {
         if let Some(known) = self.cache.get(&id) {
             return Ok(Arc::clone(known));
         }
-        let found = self.state.schema_by_id(id, None).and_then(|version: &Arc<Version>| self.state.schema(version));
-        let schema = Arc::new(found.map_err(|error| Invalid(error.message))?);
+        let found = self
+            .state
+            .schema_by_id(id, None)
+            .and_then(|version: &Arc<Version>| self.state.parse_version_schema(version));
+        let schema = Arc::new(found.map_err(|error| ValidationError(error.message))?);
         if self.cache.len() >= MAX_CACHED_SCHEMAS {
             self.cache.clear();
         }

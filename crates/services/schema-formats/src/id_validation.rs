@@ -48,14 +48,14 @@ impl SubjectValidator {
         let SubjectValidator { key_or_value, subject, .. } = self;
         if let Some((guid, _)) = guid {
             let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
-                ids.iter().any(|(context, id)| context_of(subject) == context && state.has(subject, *id))
+                ids.iter().any(|(context, id)| context_of(subject) == context && state.subject_has_id(subject, *id))
             });
             return (!is_known).then(|| {
                 format!("the {key_or_value} uses schema {guid}, which is not registered under subject {subject}")
             });
         }
         match found {
-            Some(id) if state.has(subject, id) => {
+            Some(id) if state.subject_has_id(subject, id) => {
                 self.last_valid_id = found;
                 None
             }
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn record_must_reference_a_schema_of_its_subject() {
-        let (valid, other) = (wire::frame(1, b"x"), wire::frame(2, b"x"));
+        let (valid, other) = (wire::prefix_with_schema_id(1, b"x"), wire::prefix_with_schema_id(2, b"x"));
         let guid = state_with_schemas().schema_by_id(1, None).expect("registered").guid.0.to_be_bytes();
         let in_header = [&[1], &guid[..]].concat();
         let unknown = [&[1], &[7; 16][..]].concat();
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn keys_are_validated_against_their_own_subject() {
-        let (key, value) = (wire::frame(2, b"x"), wire::frame(1, b"x"));
+        let (key, value) = (wire::prefix_with_schema_id(2, b"x"), wire::prefix_with_schema_id(1, b"x"));
         let records: [RecordParts<'_>; 3] =
             [(Some(&key), Some(b"any"), &[]), (Some(&value), Some(&value), &[]), (None, Some(&value), &[])];
         assert_eq!(validation_messages((true, false), &records).iter().filter(|reason| reason.is_empty()).count(), 2);

@@ -8,7 +8,7 @@ mod compatibility;
 mod shape;
 mod validate;
 
-use crate::parsing::{Import, Invalid};
+use crate::parsing::{Import, ValidationError};
 use crate::text;
 pub(crate) use compatibility::find_incompatibilities;
 use serde_json::Value as Json;
@@ -32,10 +32,10 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
-    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
+    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
         let document = |name: &str, source: &str| {
             let json = serde_json::from_str(source)
-                .map_err(|error| Invalid(format!("the schema is not valid JSON: {error}")))?;
+                .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))?;
             Ok(Document { name: name.to_owned(), json })
         };
         let mut documents = vec![document("", source)?];
@@ -43,7 +43,7 @@ impl Schema {
             documents.push(document(&import.name, &import.text)?);
         }
         let schema = Schema { documents };
-        shape::check(&schema)?;
+        shape::check_well_formed(&schema)?;
         Ok(schema)
     }
 
@@ -63,13 +63,13 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error with the path of the invalid part.
-    pub fn validate(&self, value: &Json) -> Result<(), Invalid> {
-        validate::validate(self, value).map_err(Invalid)
+    pub fn validate(&self, value: &Json) -> Result<(), ValidationError> {
+        validate::validate(self, value).map_err(ValidationError)
     }
 
     fn print(&self, is_sorted: bool) -> String {
         let mut out = String::new();
-        text::json(&mut out, &self.documents[0].json, is_sorted);
+        text::write_json(&mut out, &self.documents[0].json, is_sorted);
         out
     }
 }

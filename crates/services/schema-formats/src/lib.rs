@@ -20,5 +20,5 @@ pub mod wire;
 
 pub use difference::{Difference, ReaderWriterLabels};
 pub use id_validation::{SchemaIdValidator, schema_id_validator};
-pub use parsing::{Import, Invalid};
+pub use parsing::{Import, ValidationError};
 pub use schema::{Schema, SchemaType};

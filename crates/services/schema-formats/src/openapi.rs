@@ -49,7 +49,7 @@ impl Endpoint {
         (self.method, self.path)
     }
 
-    fn names(&self) -> impl Iterator<Item = &'static str> {
+    fn path_parameter_names(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }
 
@@ -66,7 +66,7 @@ impl Endpoint {
             let (name, kind) = word.split_once(':').unwrap_or((word, "string"));
             parameter(name, "query", kind)
         });
-        let in_path = self.names().map(|name| parameter(name, "path", "string"));
+        let in_path = self.path_parameter_names().map(|name| parameter(name, "path", "string"));
         let content = |(schema, types): (&str, &[&str])| -> Json {
             let schema = json!({"schema": {"$ref": format!("#/components/schemas/{schema}")}});
             Json::Object(types.iter().map(|kind| ((*kind).to_owned(), schema.clone())).collect())
@@ -77,7 +77,7 @@ impl Endpoint {
         };
         let mut call = json!({
             "summary": self.summary,
-            "operationId": self.id(),
+            "operationId": self.operation_id(),
             "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
             "responses": {done.0: done.1, "default": {"$ref": "#/components/responses/Refused"}},
         });
@@ -88,7 +88,7 @@ impl Endpoint {
     }
 
     /// Returns the operation ID, such as `get_subjects_subject_versions`.
-    fn id(&self) -> String {
+    fn operation_id(&self) -> String {
         let words = self.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         std::iter::once(self.method.to_ascii_lowercase()).chain(words.map(str::to_owned)).collect::<Vec<_>>().join("_")
     }

@@ -12,4 +12,4 @@ pub struct Import {
 /// The reason that a schema or value is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Invalid(pub String);
+pub struct ValidationError(pub String);

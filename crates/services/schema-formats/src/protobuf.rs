@@ -8,7 +8,7 @@ mod describe;
 mod print;
 mod well_known;
 
-use crate::parsing::{Import, Invalid};
+use crate::parsing::{Import, ValidationError};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 pub(crate) use compatibility::find_incompatibilities;
@@ -36,17 +36,17 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid Protobuf schema or a type is undefined.
-    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
-        let file = read(source, ROOT_FILE_NAME)?;
+    pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
+        let file = parse_file_descriptor(source, ROOT_FILE_NAME)?;
         let mut pool = DescriptorPool::global();
         let mut earlier = Vec::new();
         for import in imports.iter().filter(|import| import.name != ROOT_FILE_NAME) {
-            add(&mut pool, read(&import.text, &import.name)?, &earlier)?;
+            add_file_to_pool(&mut pool, parse_file_descriptor(&import.text, &import.name)?, &earlier)?;
             earlier.push(import.name.clone());
         }
-        add(&mut pool, file.clone(), &earlier)?;
+        add_file_to_pool(&mut pool, file.clone(), &earlier)?;
         let root_file =
-            pool.get_file_by_name(ROOT_FILE_NAME).ok_or_else(|| Invalid("the schema is empty".to_owned()))?;
+            pool.get_file_by_name(ROOT_FILE_NAME).ok_or_else(|| ValidationError("the schema is empty".to_owned()))?;
         Ok(Schema { file, root_file })
     }
 
@@ -66,7 +66,7 @@ impl Schema {
     /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
     #[must_use]
     pub fn to_base64_descriptor(&self) -> String {
-        let described = describe::described(&self.file, self.root_file.file_descriptor_proto());
+        let described = describe::to_confluent_descriptor(&self.file, self.root_file.file_descriptor_proto());
         STANDARD.encode(described.encode_to_vec())
     }
 
@@ -81,7 +81,7 @@ impl Schema {
 
     /// Returns the indexes of the message with this name, with or without its package.
     #[must_use]
-    pub fn indexes(&self, name: &str) -> Option<Vec<usize>> {
+    pub fn message_indexes(&self, name: &str) -> Option<Vec<usize>> {
         let messages = self.root_file.messages().enumerate().map(|(index, message)| (vec![index], message));
         let mut left: Vec<(Vec<usize>, MessageDescriptor)> = messages.collect();
         while let Some((indexes, message)) = left.pop() {
@@ -101,36 +101,37 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if there is no message at `indexes` or the bytes are malformed.
-    pub fn decode(&self, indexes: &[usize], bytes: &[u8]) -> Result<Json, Invalid> {
+    pub fn decode(&self, indexes: &[usize], bytes: &[u8]) -> Result<Json, ValidationError> {
         let message = self.message_at(indexes)?;
-        let message = DynamicMessage::decode(message, bytes).map_err(|error| Invalid(error.to_string()))?;
+        let message = DynamicMessage::decode(message, bytes).map_err(|error| ValidationError(error.to_string()))?;
         let options = prost_reflect::SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
         message
             .serialize_with_options(serde_json::value::Serializer, &options)
-            .map_err(|error| Invalid(error.to_string()))
+            .map_err(|error| ValidationError(error.to_string()))
     }
 
     /// Encodes a message from JSON.
     ///
     /// # Errors
     /// Returns an error if there is no message at `indexes` or the JSON does not match it.
-    pub fn encode(&self, indexes: &[usize], json: &Json) -> Result<Vec<u8>, Invalid> {
+    pub fn encode(&self, indexes: &[usize], json: &Json) -> Result<Vec<u8>, ValidationError> {
         let message = self.message_at(indexes)?;
-        let message = DynamicMessage::deserialize(message, json).map_err(|error| Invalid(error.to_string()))?;
+        let message = DynamicMessage::deserialize(message, json).map_err(|error| ValidationError(error.to_string()))?;
         Ok(message.encode_to_vec())
     }
 
-    fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, Invalid> {
-        self.message(indexes).ok_or_else(|| Invalid(format!("the schema has no message at {indexes:?}")))
+    fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, ValidationError> {
+        self.message(indexes).ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
     }
 }
 
-fn read(source: &str, name: &str) -> Result<FileDescriptorProto, Invalid> {
+fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto, ValidationError> {
     if let Some(bytes) = STANDARD.decode(source.trim()).ok().filter(|bytes| !bytes.is_empty()) {
-        let file = FileDescriptorProto::decode(bytes.as_slice()).map_err(|error| Invalid(error.to_string()))?;
+        let file = FileDescriptorProto::decode(bytes.as_slice()).map_err(|error| ValidationError(error.to_string()))?;
         return Ok(FileDescriptorProto { name: Some(name.to_owned()), source_code_info: None, ..file });
     }
-    protox_parse::parse(name, source).map_err(|error| Invalid(format!("{error}{}", error_position(&error, source))))
+    protox_parse::parse(name, source)
+        .map_err(|error| ValidationError(format!("{error}{}", error_position(&error, source))))
 }
 
 /// Formats an error's line and column, as compilers do.
@@ -146,13 +147,17 @@ fn error_position(error: &protox_parse::ParseError, source: &str) -> String {
 
 /// Adds a file to the descriptor pool. The file may use types from all files added earlier, regardless of which names
 /// it imports.
-fn add(pool: &mut DescriptorPool, mut file: FileDescriptorProto, earlier: &[String]) -> Result<(), Invalid> {
+fn add_file_to_pool(
+    pool: &mut DescriptorPool,
+    mut file: FileDescriptorProto,
+    earlier: &[String],
+) -> Result<(), ValidationError> {
     let dependencies = std::mem::take(&mut file.dependency);
     for path in dependencies.iter().chain(earlier) {
         if pool.get_file_by_name(path).is_none()
             && let Some(text) = well_known::file_text(path)
         {
-            add(pool, read(text, path)?, &[])?;
+            add_file_to_pool(pool, parse_file_descriptor(text, path)?, &[])?;
         }
         if pool.get_file_by_name(path).is_some() && !file.dependency.contains(path) {
             file.dependency.push(path.clone());
@@ -160,7 +165,7 @@ fn add(pool: &mut DescriptorPool, mut file: FileDescriptorProto, earlier: &[Stri
     }
     file.public_dependency.clear();
     file.weak_dependency.clear();
-    pool.add_file_descriptor_proto(file).map_err(|error| Invalid(error.to_string()))
+    pool.add_file_descriptor_proto(file).map_err(|error| ValidationError(error.to_string()))
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ impl State {
             Change::Dissociate { resource, resource_type, association_types } => {
                 Ok(self.dissociate(resource, resource_type.as_deref(), association_types))
             }
-            Change::Tag { subject, version, tags } => self.tag(subject, *version, tags),
+            Change::Tag { subject, version, tags } => self.update_tags(subject, *version, tags),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::registry::{
 };
 pub use crate::text::{percent_decode, percent_encode};
 pub use permissions::{AclResource, RequiredPermission};
-use request::{ParsedRequest, V1};
+use request::{ParsedRequest, V1_MEDIA_TYPE};
 pub use request::{Request, Response, segments};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
@@ -23,20 +23,20 @@ use std::sync::Arc;
 pub enum RouteOutcome {
     /// The response is ready.
     Respond(Response),
-    /// The request makes a change. Once it is written, pass the result to [`Pending::finish`].
-    Change(Change, Pending),
+    /// The request makes a change. Once it is written, pass the result to [`PendingResponse::finish`].
+    Change(Change, PendingResponse),
 }
 
 /// A response that is waiting for its change to be written.
 #[derive(Debug)]
-pub struct Pending {
+pub struct PendingResponse {
     content_type: &'static str,
     /// The schema text, if the client sent it in base64. The response must echo this text, because Confluent's Python
     /// client assumes that the response contains the text that it sent.
     base64_schema: Option<String>,
 }
 
-impl Pending {
+impl PendingResponse {
     /// Builds the response from the result of the change.
     #[must_use]
     pub fn finish(self, changed: Result<Json, RegistryError>) -> Response {
@@ -78,7 +78,7 @@ pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> RouteOutc
                 Change::Register { schema, .. } => Some(schema.text.clone()).filter(|_| is_serialized(schema)),
                 _ => None,
             };
-            RouteOutcome::Change(change, Pending { content_type: parsed.content_type, base64_schema })
+            RouteOutcome::Change(change, PendingResponse { content_type: parsed.content_type, base64_schema })
         }
         Err(RouteError::Rejected(error)) => RouteOutcome::Respond(Response::from_error(parsed.content_type, &error)),
         Err(RouteError::NotFound) => RouteOutcome::Respond(Response::http_error(404, "HTTP 404 Not Found")),
@@ -136,16 +136,22 @@ impl Router<'_> {
         match path {
             [] => self.require_method("GET", || Ok(json!({}))),
             ["subjects"] => self.require_method("GET", || Ok(self.state.subjects_json(&self.list_filter()?))),
-            ["subjects", subject, rest @ ..] => self.subject(&self.qualify(subject), rest),
-            ["schemas", rest @ ..] => self.schemas(rest),
+            ["subjects", subject, rest @ ..] => self.route_subject(&self.qualify(subject), rest),
+            ["schemas", rest @ ..] => self.route_schemas(rest),
             ["contexts"] => self.require_method("GET", || Ok(self.state.contexts_json())),
             ["contexts", context] => match self.request.method {
                 "DELETE" => Ok(Reply::Change(Change::DeleteContext { context: (*context).to_owned() })),
                 _ => Err(RouteError::MethodNotAllowed),
             },
-            ["compatibility", "subjects", subject, "versions", rest @ ..] => self.test(&self.qualify(subject), rest),
-            ["config", rest @ ..] if rest.len() <= 1 => self.config(rest.first().map(|subject| self.qualify(subject))),
-            ["mode", rest @ ..] if rest.len() <= 1 => self.mode(rest.first().map(|subject| self.qualify(subject))),
+            ["compatibility", "subjects", subject, "versions", rest @ ..] => {
+                self.route_compatibility(&self.qualify(subject), rest)
+            }
+            ["config", rest @ ..] if rest.len() <= 1 => {
+                self.route_config(rest.first().map(|subject| self.qualify(subject)))
+            }
+            ["mode", rest @ ..] if rest.len() <= 1 => {
+                self.route_mode(rest.first().map(|subject| self.qualify(subject)))
+            }
             ["associations", rest @ ..] => self.route_associations(rest),
             ["v1", "metadata", "id"] => self.require_method("GET", || {
                 let clusters = json!({"kafka-cluster": self.cluster, "schema-registry-cluster": "schema-registry"});
@@ -186,7 +192,7 @@ impl Router<'_> {
         })
     }
 
-    fn format(&self) -> Format {
+    fn requested_format(&self) -> Format {
         match self.request.query("format") {
             Some("resolved") => Format::Resolved,
             Some("serialized") => Format::Serialized,
@@ -194,7 +200,7 @@ impl Router<'_> {
         }
     }
 
-    fn subject(&self, subject: &str, path: &[&str]) -> RouteResult {
+    fn route_subject(&self, subject: &str, path: &[&str]) -> RouteResult {
         let (state, request) = (self.state, self.request);
         let owned = || subject.to_owned();
         match (request.method, path) {
@@ -221,32 +227,36 @@ impl Router<'_> {
                 }))
             }
             ("GET", ["metadata"]) => {
-                let values = request.queries("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
-                let properties: Vec<_> = request.queries("key").map(str::to_owned).zip(values).collect();
+                let values = request.query_values("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
+                let properties: Vec<_> = request.query_values("key").map(str::to_owned).zip(values).collect();
                 let version = state.latest_with_metadata(subject, &properties, request.bool_param("deleted"))?;
-                Ok(Reply::Json(state.version_json(version, self.format())?))
+                Ok(Reply::Json(state.version_json(version, self.requested_format())?))
             }
-            (_, ["versions", version, rest @ ..]) => self.version(subject, VersionSelector::parse(version)?, rest),
+            (_, ["versions", version, rest @ ..]) => {
+                self.route_version(subject, VersionSelector::parse(version)?, rest)
+            }
             (_, [] | ["versions" | "metadata"]) => Err(RouteError::MethodNotAllowed),
             _ => Err(RouteError::NotFound),
         }
     }
 
-    fn version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
+    fn route_version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
         let request = self.request;
         let find = || self.state.version(subject, which, request.bool_param("deleted"));
         match (request.method, path) {
-            ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.format())?)),
-            ("GET", ["schema"]) => Ok(Reply::Text(self.state.text_in_format(find()?, self.format())?.into_owned())),
+            ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.requested_format())?)),
+            ("GET", ["schema"]) => {
+                Ok(Reply::Text(self.state.text_in_format(find()?, self.requested_format())?.into_owned()))
+            }
             ("GET", ["referencedby"]) => {
-                Ok(Reply::Json(json!(self.state.referrers(find()?, request.bool_param("deleted")))))
+                Ok(Reply::Json(json!(self.state.referencing_schema_ids(find()?, request.bool_param("deleted")))))
             }
             ("DELETE", []) => {
                 let (subject, permanent) = (subject.to_owned(), request.bool_param("permanent"));
                 Ok(Reply::Change(Change::DeleteVersion { subject, version: which, permanent }))
             }
             ("POST", ["tags"]) => {
-                let tags = request.object("tags")?;
+                let tags = request.body_as_object("tags")?;
                 Ok(Reply::Change(Change::Tag { subject: subject.to_owned(), version: which, tags }))
             }
             (_, [] | ["schema" | "referencedby" | "tags"]) => Err(RouteError::MethodNotAllowed),
@@ -254,7 +264,7 @@ impl Router<'_> {
         }
     }
 
-    fn schemas(&self, path: &[&str]) -> RouteResult {
+    fn route_schemas(&self, path: &[&str]) -> RouteResult {
         let (state, request) = (self.state, self.request);
         match path {
             [] => self.require_method("GET", || match request.query("ruleType") {
@@ -267,11 +277,15 @@ impl Router<'_> {
                 let id = id.parse().map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
                 let subject = request.query("subject").map(|subject| self.qualify(subject));
                 let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
-                self.id(id, subject.as_deref(), rest)
+                self.route_schema_id(id, subject.as_deref(), rest)
             }
             ["guids", guid] if request.method == "GET" => {
                 let found = state.schema_by_guid(guid)?.0;
-                Ok(Reply::Text(state.serialize_version(found, self.format(), &["subject", "version", "id"])?))
+                Ok(Reply::Text(state.serialize_version(
+                    found,
+                    self.requested_format(),
+                    &["subject", "version", "id"],
+                )?))
             }
             ["guids", guid, "ids"] => self.require_method("GET", || {
                 let ids = state.schema_by_guid(guid)?.1;
@@ -281,7 +295,7 @@ impl Router<'_> {
         }
     }
 
-    fn id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
+    fn route_schema_id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
         let (state, request) = (self.state, self.request);
         if request.method != "GET" {
             return Err(RouteError::MethodNotAllowed);
@@ -290,14 +304,14 @@ impl Router<'_> {
         let uses = || state.id_usages(id, subject, request.bool_param("deleted"));
         Ok(match path {
             [] => {
-                let mut text = state.serialize_version(version()?, self.format(), &["id"])?;
+                let mut text = state.serialize_version(version()?, self.requested_format(), &["id"])?;
                 if request.bool_param("fetchMaxId") {
                     text.truncate(text.len() - 1);
                     text.push_str(&format!(",\"maxId\":{}}}", state.highest_id(subject)));
                 }
                 Reply::Text(text)
             }
-            ["schema"] => Reply::Text(state.text_in_format(version()?, self.format())?.into_owned()),
+            ["schema"] => Reply::Text(state.text_in_format(version()?, self.requested_format())?.into_owned()),
             ["subjects"] => {
                 let mut subjects: Vec<String> = uses()?.into_iter().map(|(subject, _)| subject).collect();
                 subjects.dedup();
@@ -311,7 +325,7 @@ impl Router<'_> {
         })
     }
 
-    fn test(&self, subject: &str, path: &[&str]) -> RouteResult {
+    fn route_compatibility(&self, subject: &str, path: &[&str]) -> RouteResult {
         let request = self.request;
         let which = match (request.method, path) {
             ("POST", []) => None,
@@ -323,27 +337,32 @@ impl Router<'_> {
         let conflict = self.state.test_compatibility(subject, which, &schema, request.bool_param("normalize"))?;
         let mut json = json!({"is_compatible": conflict.is_none()});
         if request.bool_param("verbose") {
-            json["messages"] = json!(conflict.map(|conflict| conflict.messages()).unwrap_or_default());
+            json["messages"] = json!(conflict.map(|conflict| conflict.confluent_messages()).unwrap_or_default());
         }
         Ok(Reply::Json(json))
     }
 
-    fn config(&self, subject: Option<String>) -> RouteResult {
+    fn route_config(&self, subject: Option<String>) -> RouteResult {
         let request = self.request;
         Ok(match request.method {
-            "GET" => Reply::Json(self.state.config_json(level(&subject), request.bool_param("defaultToGlobal"))?),
-            "PUT" => Reply::Change(Change::SetConfig { subject, config: request.object("updateSubjectLevelConfig")? }),
+            "GET" => {
+                Reply::Json(self.state.config_json(config_scope(&subject), request.bool_param("defaultToGlobal"))?)
+            }
+            "PUT" => Reply::Change(Change::SetConfig {
+                subject,
+                config: request.body_as_object("updateSubjectLevelConfig")?,
+            }),
             "DELETE" => Reply::Change(Change::DeleteConfig { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
         })
     }
 
-    fn mode(&self, subject: Option<String>) -> RouteResult {
+    fn route_mode(&self, subject: Option<String>) -> RouteResult {
         let request = self.request;
         Ok(match request.method {
-            "GET" => Reply::Json(self.state.mode_json(level(&subject), request.bool_param("defaultToGlobal"))?),
+            "GET" => Reply::Json(self.state.mode_json(config_scope(&subject), request.bool_param("defaultToGlobal"))?),
             "PUT" => {
-                let body = request.object("updateMode")?;
+                let body = request.body_as_object("updateMode")?;
                 let mode = body.get("mode").and_then(Json::as_str).unwrap_or_default().to_owned();
                 Reply::Change(Change::SetMode { subject, mode, force: request.bool_param("force") })
             }
@@ -354,7 +373,7 @@ impl Router<'_> {
 
     fn route_associations(&self, path: &[&str]) -> RouteResult {
         let request = self.request;
-        let association_types: Vec<String> = request.queries("associationType").map(str::to_owned).collect();
+        let association_types: Vec<String> = request.query_values("associationType").map(str::to_owned).collect();
         let kind = request.query("resourceType");
         let list = |by: &[(&str, &str)]| {
             let kind = kind.map(|kind| ("resourceType", kind));
@@ -382,12 +401,12 @@ impl Router<'_> {
 }
 
 /// Returns the config level that a path names. The default context is the global level.
-fn level(subject: &Option<String>) -> Option<&str> {
+fn config_scope(subject: &Option<String>) -> Option<&str> {
     subject.as_deref().filter(|subject| !subject.is_empty())
 }
 
 /// The response content type for clients that accept any.
-pub const CONTENT_TYPE: &str = V1;
+pub const CONTENT_TYPE: &str = V1_MEDIA_TYPE;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! A schema of any of the three formats.
 
 use crate::difference::{Difference, ReaderWriterLabels};
-use crate::parsing::{Import, Invalid};
+use crate::parsing::{Import, ValidationError};
 use crate::{avro, json, protobuf};
 
 /// The format of a schema.
@@ -49,7 +49,7 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid schema of this type, or a reference is missing.
-    pub fn parse(kind: SchemaType, text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
+    pub fn parse(kind: SchemaType, text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
         Ok(match kind {
             SchemaType::Avro => Schema::Avro(avro::Schema::parse(text, imports)?),
             SchemaType::Json => Schema::Json(json::Schema::parse(text, imports)?),

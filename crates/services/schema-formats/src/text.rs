@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde_json::Value as Json;
 
 /// Writes JSON without whitespace, formatting numbers as Java does.
-pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
+pub(crate) fn write_json(out: &mut String, value: &Json, is_sorted: bool) {
     match value {
         Json::Number(number) if number.is_f64() => {
             out.push_str(&format_java_double(number.as_f64().unwrap_or_default()))
@@ -14,7 +14,7 @@ pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
             out.push('[');
             for (index, item) in items.iter().enumerate() {
                 out.push_str(if index > 0 { "," } else { "" });
-                json(out, item, is_sorted);
+                write_json(out, item, is_sorted);
             }
             out.push(']');
         }
@@ -28,7 +28,7 @@ pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
                 out.push_str(if index > 0 { "," } else { "" });
                 out.push_str(&Json::String(name.clone()).to_string());
                 out.push(':');
-                json(out, value, is_sorted);
+                write_json(out, value, is_sorted);
             }
             out.push('}');
         }

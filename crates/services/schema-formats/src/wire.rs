@@ -17,7 +17,7 @@ pub fn split_schema_id(bytes: &[u8]) -> Option<(i32, &[u8])> {
 
 /// Prefixes data with a schema ID.
 #[must_use]
-pub fn frame(id: i32, data: &[u8]) -> Vec<u8> {
+pub fn prefix_with_schema_id(id: i32, data: &[u8]) -> Vec<u8> {
     [&[0], id.to_be_bytes().as_slice(), data].concat()
 }
 
@@ -50,7 +50,7 @@ pub fn read_message_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
 
 /// Encodes Protobuf message indexes.
 #[must_use]
-pub fn indexes(indexes: &[usize]) -> Vec<u8> {
+pub fn encode_message_indexes(indexes: &[usize]) -> Vec<u8> {
     let mut out = Vec::new();
     if indexes == [0] {
         return vec![0];
@@ -82,7 +82,7 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use super::{frame, indexes, read_message_indexes, split_schema_id};
+    use super::{encode_message_indexes, prefix_with_schema_id, read_message_indexes, split_schema_id};
 
     #[test]
     fn message_indexes_match_confluent_clients() {
@@ -93,7 +93,7 @@ mod tests {
             (&[1, 1], &[4, 2, 2]),
             (&[100], &[2, 200, 1]),
         ] {
-            assert_eq!(indexes(path), bytes);
+            assert_eq!(encode_message_indexes(path), bytes);
             assert_eq!(read_message_indexes(&[bytes, b"x"].concat()), Some((path.to_vec(), &b"x"[..])));
         }
         for invalid in
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn schema_id_prefix_round_trips() {
-        assert_eq!(frame(5, &[10]), [0, 0, 0, 0, 5, 10]);
+        assert_eq!(prefix_with_schema_id(5, &[10]), [0, 0, 0, 0, 5, 10]);
         assert_eq!(split_schema_id(&[0, 0, 0, 0, 5, 10]), Some((5, &[10][..])));
         assert_eq!(split_schema_id(&[0, 0, 0, 5]), None);
         assert_eq!(split_schema_id(b"{\"a\":1}"), None);

@@ -40,8 +40,9 @@ impl Follower {
             let (requests, request_rx) = mpsc::channel(MAX_PENDING_REQUESTS);
             let (state, cluster) = (Arc::<Mutex<State>>::default(), self.cluster.clone());
             let copy = Arc::clone(&state);
-            let started =
-                std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, request_rx));
+            let started = std::thread::Builder::new()
+                .name("schemas".to_owned())
+                .spawn(|| run_cache_thread(cluster, copy, request_rx));
             if let Err(error) = started {
                 // Without the thread, every request to this cache fails with an error.
                 tracing::error!(%error, "failed to spawn the schema reader thread");
@@ -92,14 +93,18 @@ impl Follower {
     }
 }
 
-fn run(cluster: Cluster, copy: Arc<Mutex<State>>, request_rx: mpsc::Receiver<CatchUpSender>) {
+fn run_cache_thread(cluster: Cluster, copy: Arc<Mutex<State>>, request_rx: mpsc::Receiver<CatchUpSender>) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => LocalSet::new().block_on(&runtime, follow(cluster, copy, request_rx)),
+        Ok(runtime) => LocalSet::new().block_on(&runtime, follow_schemas_topic(cluster, copy, request_rx)),
         Err(error) => tracing::error!(%error, "failed to start the schema reader's runtime"),
     }
 }
 
-async fn follow(cluster: Cluster, copy: Arc<Mutex<State>>, mut request_rx: mpsc::Receiver<CatchUpSender>) {
+async fn follow_schemas_topic(
+    cluster: Cluster,
+    copy: Arc<Mutex<State>>,
+    mut request_rx: mpsc::Receiver<CatchUpSender>,
+) {
     let topic = Topic::open(connect(cluster, "thalweg-schemas").await);
     let publish = |topic: &Rc<Topic>| *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
     let mut positions = topic.watch_position();

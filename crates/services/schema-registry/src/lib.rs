@@ -24,13 +24,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use topic::Topic;
-pub use topic::load;
+pub use topic::load_schemas;
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig, User, Users, authenticate_request,
 };
 
 /// Backoff between attempts to connect to the cluster.
-const RETRY: Duration = Duration::from_millis(250);
+const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A cluster, and how to connect to it.
 #[derive(Clone)]
@@ -43,13 +43,13 @@ pub struct Cluster {
 
 /// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a
 /// `LocalSet`.
-pub struct Schemas(Rc<Topic>);
+pub struct SchemaStore(Rc<Topic>);
 
-impl Schemas {
+impl SchemaStore {
     /// Opens the schemas using this client.
     #[must_use]
-    pub fn open(client: Client) -> Schemas {
-        Schemas(Topic::open(client))
+    pub fn open(client: Client) -> SchemaStore {
+        SchemaStore(Topic::open(client))
     }
 
     /// Returns the current schemas.
@@ -66,9 +66,9 @@ impl Schemas {
     ///
     /// # Errors
     /// Returns an error if the change is rejected or cannot be written.
-    pub async fn change(&self, change: Change) -> Result<Json, RegistryError> {
+    pub async fn apply_change(&self, change: Change) -> Result<Json, RegistryError> {
         self.0.wait_until_loaded().await?;
-        self.0.change(change).await
+        self.0.submit_change(change).await
     }
 
     /// Applies changes in order, batching many into one transaction. A rejected change does not affect the others.
@@ -87,9 +87,9 @@ impl Schemas {
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
-    const SERVICE: &str = "thalweg-schema-registry";
-    let users = Rc::new(Users::new(SERVICE, "SchemaRegistry", auth_config, listener.is_public()));
-    let topic = Topic::open(connect(cluster, SERVICE).await);
+    const SERVICE_NAME: &str = "thalweg-schema-registry";
+    let users = Rc::new(Users::new(SERVICE_NAME, "SchemaRegistry", auth_config, listener.is_public()));
+    let topic = Topic::open(connect(cluster, SERVICE_NAME).await);
     http_server::serve(listener, move |request| handle_request(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
 
@@ -117,7 +117,7 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
                 if !std::mem::replace(&mut has_logged, true) {
                     tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
             }
         }
     }
@@ -134,7 +134,7 @@ async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request
     if let Some(known) = key.as_deref().and_then(|key| topic.response_cache.find(key)) {
         return known;
     }
-    let body = match request.body().await {
+    let body = match request.read_body().await {
         Ok(body) => body,
         Err(rejected) => return rejected.into(),
     };
@@ -143,7 +143,7 @@ async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request
         path: &request.path,
         query: &request.query,
         content_type: request.content_type(),
-        accept: request.accept(),
+        accept: request.accept_header(),
         body: &body,
     };
     let response = match handle_rest_request(&topic, &user, request.client_ip, &rest_request).await {
@@ -172,10 +172,10 @@ async fn handle_rest_request(
         // change in between.
         let state = topic.state();
         if user.client().is_some() {
-            user.check(from, &RequiredPermission::for_path(&state, rest_request)).await?;
-            user.check(from, &RequiredPermission::for_body(&state, rest_request)).await?;
+            user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request)).await?;
+            user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request)).await?;
         }
-        Ok(rest::respond(&state, &topic.cluster(), rest_request))
+        Ok(rest::respond(&state, &topic.cluster_id(), rest_request))
     };
     let mut outcome = respond().await?;
     if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
@@ -192,7 +192,7 @@ async fn handle_rest_request(
             let is_registration = matches!(change, Change::Register { .. });
             match known.filter(|_| is_registration) {
                 Some(decision) => Ok(pending.finish(Ok(decision.response))),
-                None => Ok(pending.finish(topic.change(change).await)),
+                None => Ok(pending.finish(topic.submit_change(change).await)),
             }
         }
     }

@@ -27,7 +27,8 @@ impl ResponseCache {
     /// the request that affects the response.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_lookup = request.method == "GET" && request.path.starts_with(ID_LOOKUP_PREFIX);
-        is_lookup.then(|| [&request.path, "?", &request.query, " ", request.accept().unwrap_or_default()].concat())
+        is_lookup
+            .then(|| [&request.path, "?", &request.query, " ", request.accept_header().unwrap_or_default()].concat())
     }
 
     pub(crate) fn find(&self, key: &str) -> Option<Response> {

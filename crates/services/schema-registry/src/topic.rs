@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use types::Timestamp;
 
 /// The topic name that Confluent uses, so that either registry can continue from the other's data.
-pub(crate) const TOPIC: &str = "_schemas";
+pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
 const MAX_QUEUED_CHANGES: usize = 1024;
 
@@ -23,14 +23,14 @@ const MAX_QUEUED_CHANGES: usize = 1024;
 ///
 /// # Errors
 /// Returns an error if the topic cannot be read.
-pub async fn load(client: &Client) -> Result<State, Error> {
+pub async fn load_schemas(client: &Client) -> Result<State, Error> {
     let mut state = State::default();
-    read_state(client, TOPIC, &mut |records| apply(records, &mut state).map(drop)).await?;
+    read_state(client, SCHEMAS_TOPIC, &mut |records| apply_committed_records(records, &mut state).map(drop)).await?;
     Ok(state)
 }
 
 /// Applies committed records and returns their offsets.
-fn apply(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>, Error> {
+fn apply_committed_records(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>, Error> {
     let mut committed = BTreeSet::new();
     records.for_each(&mut |record| {
         if let Some(key) = record.key {
@@ -62,7 +62,7 @@ impl Topic {
     pub(crate) fn open(client: Client) -> Rc<Topic> {
         let (changes, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
         let topic = Rc::new(Topic {
-            log: StateTopic::new(client, TOPIC),
+            log: StateTopic::new(client, SCHEMAS_TOPIC),
             state: RefCell::default(),
             response_cache: ResponseCache::default(),
             changes,
@@ -77,7 +77,7 @@ impl Topic {
         self.log.client()
     }
 
-    pub(crate) fn cluster(&self) -> String {
+    pub(crate) fn cluster_id(&self) -> String {
         self.client().metadata().cluster_id.clone().unwrap_or_default()
     }
 
@@ -92,7 +92,7 @@ impl Topic {
     }
 
     /// Returns whether the record at this offset was committed.
-    pub(crate) fn has(&self, offset: i64) -> bool {
+    pub(crate) fn is_offset_committed(&self, offset: i64) -> bool {
         self.log.has(offset)
     }
 
@@ -103,20 +103,24 @@ impl Topic {
 
     /// Waits until all records before `end` are applied.
     pub(crate) async fn wait_for_offset(&self, end: i64) -> Result<(), RegistryError> {
-        let late =
-            || RegistryError::new(50003, format!("timed out reading {TOPIC}: check the registry's log and try again"));
+        let late = || {
+            RegistryError::new(
+                50003,
+                format!("timed out reading {SCHEMAS_TOPIC}: check the registry's log and try again"),
+            )
+        };
         self.log.wait_until_applied(end, REQUEST_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
     /// Waits until everything that any registry has written is applied.
     pub(crate) async fn catch_up(&self) -> Result<(), RegistryError> {
         let end = self.log.end().await;
-        let end = end.map_err(|error| RegistryError::new(50003, format!("failed to read {TOPIC}: {error}")))?;
+        let end = end.map_err(|error| RegistryError::new(50003, format!("failed to read {SCHEMAS_TOPIC}: {error}")))?;
         self.wait_for_offset(end).await
     }
 
     /// Submits a change and waits for its result.
-    pub(crate) async fn change(&self, change: Change) -> Result<Json, RegistryError> {
+    pub(crate) async fn submit_change(&self, change: Change) -> Result<Json, RegistryError> {
         await_response(self.enqueue(change).await).await
     }
 
@@ -138,7 +142,7 @@ impl ReplayState for Topic {
 
     fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error> {
         let mut state = self.state.borrow_mut();
-        let committed = apply(records, &mut state)?;
+        let committed = apply_committed_records(records, &mut state)?;
         reserve_uncommitted_ids(records, &committed, &mut state);
         self.response_cache.clear();
         Ok(committed)

@@ -40,14 +40,14 @@ pub struct AuthConfig {
     /// against the user's real IP address. Otherwise the brokers see the service's IP address.
     pub node: Option<Cluster>,
     /// Callback for each authorization decision.
-    pub audit: Option<AuditCallback>,
+    pub audit_callback: Option<AuditCallback>,
 }
 
 impl AuthConfig {
     /// Creates a configuration without logins.
     #[must_use]
-    pub fn open(anonymous: AnonymousPolicy) -> AuthConfig {
-        AuthConfig { anonymous, login_config: None, node: None, audit: None }
+    pub fn without_login(anonymous: AnonymousPolicy) -> AuthConfig {
+        AuthConfig { anonymous, login_config: None, node: None, audit_callback: None }
     }
 }
 
@@ -81,7 +81,7 @@ impl LoginConfig {
     }
 
     /// Returns the claimed, unverified username.
-    fn name(&self, credentials: &Credentials) -> String {
+    fn claimed_username(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
             // A malformed token needs no special handling here, because the cluster rejects it during login.
@@ -93,7 +93,7 @@ impl LoginConfig {
 
     /// Returns a key that identifies a login. For tokens the username is not enough, because it is unverified and two
     /// tokens that claim the same name may belong to different users.
-    fn key(&self, credentials: &Credentials) -> String {
+    fn login_key(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
             Credentials::Bearer(token) => {
@@ -102,7 +102,7 @@ impl LoginConfig {
                 let token = token.expose_secret();
                 format!(
                     "{} {}",
-                    self.name(credentials),
+                    self.claimed_username(credentials),
                     token.get(token.len().saturating_sub(TOKEN_SUFFIX_LEN)..).unwrap_or_default()
                 )
             }
@@ -159,10 +159,14 @@ impl Users {
     ///
     /// # Errors
     /// Returns 401 for invalid credentials, and 503 if the cluster cannot verify them.
-    pub async fn find(&self, credentials: Option<Credentials>, host: IpAddr) -> Result<Rc<User>, RegistryError> {
+    pub async fn authenticate(
+        &self,
+        credentials: Option<Credentials>,
+        host: IpAddr,
+    ) -> Result<Rc<User>, RegistryError> {
         let credentials = credentials.filter(|_| self.auth_config.login_config.is_some());
         let login = self.auth_config.login_config.as_ref().zip(credentials.as_ref());
-        let mut key = login.map(|(logins, credentials)| logins.key(credentials)).unwrap_or_default();
+        let mut key = login.map(|(logins, credentials)| logins.login_key(credentials)).unwrap_or_default();
         if self.auth_config.node.is_some() {
             key = format!("{host} {key}");
         }
@@ -190,8 +194,10 @@ impl Users {
         let user = match (cluster?, remembered(false)) {
             (_, Some(user)) => user,
             (cluster, None) => {
-                let name = login
-                    .map_or_else(|| "ANONYMOUS".to_owned(), |(logins, user_credentials)| logins.name(user_credentials));
+                let name = login.map_or_else(
+                    || "ANONYMOUS".to_owned(),
+                    |(logins, user_credentials)| logins.claimed_username(user_credentials),
+                );
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
                 // If a concurrent request for the same login has already cached a user, reuse that user.
                 remembered(false).unwrap_or_else(|| Rc::new(user))
@@ -207,7 +213,7 @@ impl Users {
         Ok(user)
     }
 
-    fn channel(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
+    fn channel_options(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
         ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
     }
 
@@ -228,20 +234,28 @@ impl Users {
         let client = match (login, &self.auth_config.node) {
             (None, _) => None,
             (Some(login), None) => {
-                Some(connect(&login.bootstrap, self.channel(login.security)).await.map_err(unreachable)?)
+                Some(connect(&login.bootstrap, self.channel_options(login.security)).await.map_err(unreachable)?)
             }
             (Some(Cluster { bootstrap: login_address, security: login }), Some(node)) => {
                 let on_behalf_of = Some(Arc::new(OnBehalfOf { login_address, login, host }));
-                let channel = ChannelOptions { on_behalf_of, ..self.channel(node.security.clone()) };
+                let channel = ChannelOptions { on_behalf_of, ..self.channel_options(node.security.clone()) };
                 let client = connect(&node.bootstrap, channel).await.map_err(unreachable)?;
                 let channel = client.any_channel().await.map_err(unreachable)?;
                 principal = channel.principal().await.map_err(|error| unreachable(error.into()))?;
                 Some(client)
             }
         };
-        let audit = self.auth_config.audit.clone();
+        let audit_callback = self.auth_config.audit_callback.clone();
         let memory_account = (name != "ANONYMOUS").then(|| Arc::from(&*principal));
-        Ok(User { principal, memory_account, key, client, permissions: RefCell::default(), api: self.api, audit })
+        Ok(User {
+            principal,
+            memory_account,
+            key,
+            client,
+            permissions: RefCell::default(),
+            api: self.api,
+            audit_callback,
+        })
     }
 
     /// Verifies credentials by logging in to the cluster. Returns the connection settings that worked.
@@ -257,8 +271,8 @@ impl Users {
         let mut last =
             RegistryError::new(401, format!("the cluster does not support authentication with {credential_kind}"));
         for mechanism in logins.mechanisms.iter().filter(|mechanism| mechanism.uses_password() == is_password) {
-            let channel =
-                self.channel(mechanism.for_credentials(credentials).map_err(|error| unavailable(error.into()))?);
+            let channel = self
+                .channel_options(mechanism.for_credentials(credentials).map_err(|error| unavailable(error.into()))?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),
@@ -288,7 +302,7 @@ pub struct User {
     client: Option<Client>,
     permissions: RefCell<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
     api: &'static str,
-    audit: Option<AuditCallback>,
+    audit_callback: Option<AuditCallback>,
 }
 
 impl fmt::Display for User {
@@ -323,7 +337,7 @@ impl User {
     ///
     /// # Errors
     /// Returns 403 for the first permission that is missing, and 503 if the cluster is unreachable.
-    pub async fn check(&self, from: IpAddr, needed: &[RequiredPermission]) -> Result<(), RegistryError> {
+    pub async fn check_permissions(&self, from: IpAddr, needed: &[RequiredPermission]) -> Result<(), RegistryError> {
         for one in needed {
             self.check_permission(from, one).await?;
         }
@@ -346,7 +360,7 @@ impl User {
         };
         let (api, principal, operation) = (self.api, &*self.principal, needed.operation);
         let decided = AuthzDecision { api, principal, client_ip, operation, resource, is_allowed };
-        self.audit.iter().for_each(|audit| audit(&decided));
+        self.audit_callback.iter().for_each(|audit| audit(&decided));
         match is_allowed {
             true => Ok(()),
             false => {
@@ -396,7 +410,7 @@ impl User {
 /// # Errors
 /// Returns the response for invalid credentials, or for a user over the memory budget.
 pub async fn authenticate_request(users: &Users, request: &mut Request) -> Result<Rc<User>, http_server::Response> {
-    let user = users.find(request.credentials()?, request.client_ip).await.map_err(|error| {
+    let user = users.authenticate(request.credentials()?, request.client_ip).await.map_err(|error| {
         let error_response = schema_formats::rest::Response::from_error("application/json", &error);
         let (status, content_type) = (error_response.status, error_response.content_type.map(str::to_owned));
         http_server::Response { status, content_type, body: http_server::Body::from(error_response.body) }

@@ -57,14 +57,14 @@ pub struct ClusterAccess {
 #[error("invalid security configuration: {0}")]
 pub struct AccessError(String);
 
-fn invalid(error: impl ToString) -> AccessError {
+fn to_access_error(error: impl ToString) -> AccessError {
     AccessError(error.to_string())
 }
 
 impl ClusterAccess {
     /// Describes a cluster without TLS, authentication or ACLs.
     #[must_use]
-    pub fn open(bootstrap: &str) -> ClusterAccess {
+    pub fn unsecured(bootstrap: &str) -> ClusterAccess {
         let service = Endpoint { bootstrap: bootstrap.to_owned(), ..Endpoint::default() };
         ClusterAccess { service, ..ClusterAccess::default() }
     }
@@ -74,7 +74,8 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn cluster(&self) -> Result<Cluster, AccessError> {
-        let security = ClientSecurity::read(&|name| self.service.properties.get(name).cloned()).map_err(invalid)?;
+        let security =
+            ClientSecurity::read(&|name| self.service.properties.get(name).cloned()).map_err(to_access_error)?;
         Ok(Cluster { bootstrap: self.service.bootstrap.clone(), security })
     }
 
@@ -92,7 +93,7 @@ impl ClusterAccess {
         };
         let login_config = self.logins.as_ref().map(LoginSettings::to_login_config).transpose()?;
         let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
-        Ok(AuthConfig { anonymous, login_config, node, audit: None })
+        Ok(AuthConfig { anonymous, login_config, node, audit_callback: None })
     }
 
     /// Loads the certificate for `https://` listeners, if there is one.
@@ -101,7 +102,7 @@ impl ClusterAccess {
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, AccessError> {
         let load = |tls: &BTreeMap<String, String>| TlsServer::new(TlsSettings::read(&|name| tls.get(name).cloned())?);
-        self.tls.as_ref().map(load).transpose().map_err(invalid)
+        self.tls.as_ref().map(load).transpose().map_err(to_access_error)
     }
 }
 
@@ -113,7 +114,7 @@ impl LoginSettings {
         let lookup = Arc::new(move |name: &str| properties.get(name).cloned());
         let mut mechanisms = Vec::new();
         for name in &self.mechanisms {
-            mechanisms.push(UserLoginConfig::new(Mechanism::parse(name).map_err(invalid)?, lookup.clone()));
+            mechanisms.push(UserLoginConfig::new(Mechanism::parse(name).map_err(to_access_error)?, lookup.clone()));
         }
         Ok(LoginConfig { bootstrap: self.endpoint.bootstrap.clone(), mechanisms, subject_claim })
     }

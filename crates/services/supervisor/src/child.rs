@@ -5,7 +5,7 @@ use crate::limits::{exit_with_parent, limit_memory};
 use crate::protocol::{Hello, LaunchConfig, NodeApi, NodeCall, OwnedAction, Port, StoredCredential, VERSION, send};
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
-use http_server::{Limits, Listener, MemoryBudget};
+use http_server::{Listener, ListenerLimits, MemoryBudget};
 use parking_lot::Mutex;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use schema_registry::{AuthConfig, AuthzDecision};
@@ -36,7 +36,7 @@ pub struct Child {
     pub launch_config: LaunchConfig,
     /// The child's connection to the node.
     pub node: Arc<NodeLink>,
-    limits: Limits,
+    limits: ListenerLimits,
     sockets: Vec<(Port, OwnedFd, bool)>,
 }
 
@@ -56,10 +56,10 @@ impl Child {
             return Err(AttachError::Version(version));
         }
         limit_memory(launch_config.memory_bytes_max)?;
-        let limits = Limits {
-            connections_per_address: launch_config.connections_per_address,
+        let limits = ListenerLimits {
+            max_connections_per_address: launch_config.connections_per_address,
             memory: MemoryBudget::new(launch_config.memory_bytes_max / 2),
-            ..Limits::default()
+            ..ListenerLimits::default()
         };
         let sockets = ports.iter().zip(sockets).map(|(spec, socket)| (spec.port, socket, spec.is_secure)).collect();
         Ok(Child { launch_config, node: Arc::new(NodeLink(Mutex::new(socket))), limits, sockets })
@@ -67,7 +67,7 @@ impl Child {
 
     /// Returns the limits of this process's HTTP listeners.
     #[must_use]
-    pub fn limits(&self) -> Limits {
+    pub fn limits(&self) -> ListenerLimits {
         self.limits.clone()
     }
 
@@ -75,7 +75,7 @@ impl Child {
     ///
     /// # Errors
     /// Fails if the certificate cannot be loaded.
-    pub fn take_listener(&mut self, port: Port, limits: Limits) -> Result<Option<Listener>, AttachError> {
+    pub fn take_listener(&mut self, port: Port, limits: ListenerLimits) -> Result<Option<Listener>, AttachError> {
         let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else { return Ok(None) };
         let (_, socket, is_secure) = self.sockets.swap_remove(index);
         let tls = if is_secure { self.launch_config.access.tls_server()? } else { None };
@@ -91,7 +91,7 @@ impl Child {
         let mut config = self.launch_config.access.auth_config()?;
         if self.launch_config.is_audited {
             let node = Arc::clone(&self.node);
-            config.audit = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
+            config.audit_callback = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
                 let AuthzDecision { api, principal, client_ip: host, operation, resource, is_allowed } = *decided;
                 let principal =
                     Principal::parse(principal).unwrap_or(Principal { principal_type: "User", name: principal });

@@ -64,7 +64,7 @@ pub struct Supervisor {
 struct Shared {
     name: &'static str,
     state: Mutex<State>,
-    changed: Condvar,
+    state_changed: Condvar,
 }
 
 #[derive(Default)]
@@ -73,7 +73,7 @@ struct State {
     child: Option<Child>,
     is_up: bool,
     is_stopping: bool,
-    restarts: u64,
+    restart_count: u64,
     last_failure: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl Supervisor {
     /// # Errors
     /// Fails if the supervising thread cannot be spawned.
     pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
-        let shared = Arc::new(Shared { name: spec.name, state: Mutex::default(), changed: Condvar::new() });
+        let shared = Arc::new(Shared { name: spec.name, state: Mutex::default(), state_changed: Condvar::new() });
         let thread_shared = Arc::clone(&shared);
         let thread =
             std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || thread_shared.supervise(&spec))?;
@@ -100,7 +100,7 @@ impl Supervisor {
 
     /// Returns a function that reports the current status of the process.
     #[must_use]
-    pub fn status(&self) -> Box<dyn Fn() -> ServiceStatus + Send + Sync> {
+    pub fn status_reporter(&self) -> Box<dyn Fn() -> ServiceStatus + Send + Sync> {
         let shared = Arc::clone(&self.shared);
         Box::new(move || {
             let state = shared.state.lock();
@@ -109,7 +109,7 @@ impl Supervisor {
                 name: shared.name,
                 pid,
                 is_up: state.is_up,
-                restarts: state.restarts,
+                restarts: state.restart_count,
                 memory_bytes: pid.and_then(|pid| anonymous_rss_bytes(pid).ok()).unwrap_or(0),
                 last_failure: state.last_failure.clone(),
             }
@@ -119,12 +119,12 @@ impl Supervisor {
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        let Shared { name, state, changed } = &*self.shared;
+        let Shared { name, state, state_changed } = &*self.shared;
         let mut state = state.lock();
         state.is_stopping = true;
         state.signal(Signal::TERM);
-        changed.notify_all();
-        if changed.wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT).timed_out() {
+        state_changed.notify_all();
+        if state_changed.wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT).timed_out() {
             tracing::warn!(service = name, "the service process did not stop in time; killing it");
             state.signal(Signal::KILL);
         }
@@ -154,8 +154,8 @@ impl Shared {
             parking_lot::MutexGuard::unlocked(&mut state, || {
                 tracing::warn!(service = self.name, reason, ?backoff, "service process exited; restarting it");
             });
-            self.changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
-            state.restarts += 1;
+            self.state_changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
+            state.restart_count += 1;
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
     }
@@ -257,7 +257,7 @@ impl Shared {
             state.child.take()
         };
         let status = child.map(|mut child| child.wait());
-        self.changed.notify_all();
+        self.state_changed.notify_all();
         let is_disconnect = |kind| matches!(kind, io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
         match (served, status) {
             (Err(error), _) if !is_disconnect(error.kind()) => error.to_string(),

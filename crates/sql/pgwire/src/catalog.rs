@@ -190,7 +190,7 @@ pub(crate) const SETTINGS: &[(&str, &str)] = &[
     ("max_index_keys", "32"),
     ("search_path", "\"$user\", public"),
     ("server_encoding", "UTF8"),
-    ("server_version", crate::VERSION),
+    ("server_version", crate::SERVER_VERSION),
     ("server_version_num", "150000"),
     ("standard_conforming_strings", "on"),
     ("statement_timeout", "0"),
@@ -209,12 +209,12 @@ pub fn setting_value(name: &str) -> Option<&'static str> {
 pub(crate) const PG_CATALOG_OID: i64 = 11;
 pub(crate) const PUBLIC_SCHEMA_OID: i64 = 2200;
 const INFORMATION_SCHEMA: i64 = 13_000;
-const OWNER: i64 = 10;
+const OWNER_OID: i64 = 10;
 const DATABASE_OID: i64 = 16_383;
 /// The first OID of user objects.
 const FIRST_USER_OID: i64 = 16_384;
 /// The name of the only user.
-pub(crate) const USER: &str = "thalweg";
+pub(crate) const USER_NAME: &str = "thalweg";
 
 /// A user table or view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -284,7 +284,7 @@ fn type_from_abbreviation(short: &str) -> PgType {
 
 impl Table {
     /// Adds a row. Unlisted columns get their type's empty value.
-    fn add(&mut self, values: &[(&str, Datum)]) {
+    fn add_row(&mut self, values: &[(&str, Datum)]) {
         let value = |(name, ty): &(String, PgType)| match values.iter().find(|(known, _)| known == name) {
             Some((_, value)) => value.clone(),
             None => match *ty {
@@ -321,8 +321,8 @@ impl Catalog {
         };
         let mut tables: BTreeMap<&'static str, Table> = SYSTEM_TABLES.iter().map(table).collect();
         let mut fill = SystemTableBuilder { tables: &mut tables, database };
-        fill.server();
-        fill.types();
+        fill.add_server_rows();
+        fill.add_types();
         relations.iter().for_each(|relation| fill.add_relation(relation));
         let tables = tables.into_iter().map(|(name, table)| (name, Arc::new(table))).collect();
         Catalog { relations, database: database.to_owned(), version: version.to_owned(), tables }
@@ -331,11 +331,11 @@ impl Catalog {
     /// Returns the name of the relation that a scan reads.
     #[must_use]
     pub fn relation_name(&self, scan: &crate::Scan) -> &str {
-        &self.relations[scan.relation].name
+        &self.relations[scan.relation_index].name
     }
 
     /// Looks up a system table by name, with or without its schema.
-    pub(crate) fn table(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
+    pub(crate) fn find_system_table(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         match schema {
             Some("information_schema") => self.tables.get(format!("information_schema.{name}").as_str()).cloned(),
             None | Some("pg_catalog") => self.tables.get(name).cloned(),
@@ -375,7 +375,7 @@ impl Catalog {
                 Err(_) => {
                     let last = text.rsplit('.').next().unwrap_or(text).trim_matches('"');
                     let known = if ty == PgType::REGTYPE {
-                        PgType::from_name(last).and_then(PgType::row).map(|row| row.1)
+                        PgType::from_name(last).and_then(PgType::type_info).map(|row| row.1)
                     } else {
                         None
                     };
@@ -413,38 +413,39 @@ struct SystemTableBuilder<'a> {
 }
 
 impl SystemTableBuilder<'_> {
-    fn add(&mut self, table: &str, values: &[(&str, Datum)]) {
-        self.tables.get_mut(table).expect("it is in the list").add(values);
+    fn add_row(&mut self, table: &str, values: &[(&str, Datum)]) {
+        self.tables.get_mut(table).expect("it is in the list").add_row(values);
     }
 
-    fn server(&mut self) {
+    fn add_server_rows(&mut self) {
         let database = text(self.database);
         for (oid, name) in
             [(PG_CATALOG_OID, "pg_catalog"), (PUBLIC_SCHEMA_OID, "public"), (INFORMATION_SCHEMA, "information_schema")]
         {
-            self.add("pg_namespace", &[("oid", int(oid)), ("nspname", text(name)), ("nspowner", int(OWNER))]);
-            let names = [("catalog_name", database.clone()), ("schema_name", text(name)), ("schema_owner", text(USER))];
-            self.add("information_schema.schemata", &names);
+            self.add_row("pg_namespace", &[("oid", int(oid)), ("nspname", text(name)), ("nspowner", int(OWNER_OID))]);
+            let names =
+                [("catalog_name", database.clone()), ("schema_name", text(name)), ("schema_owner", text(USER_NAME))];
+            self.add_row("information_schema.schemata", &names);
         }
         let collation = [("datcollate", text("C.UTF-8")), ("datctype", text("C.UTF-8")), ("datlocprovider", text("c"))];
         let named =
-            [("oid", int(DATABASE_OID + 1)), ("datname", database), ("datdba", int(OWNER)), ("encoding", int(6))];
+            [("oid", int(DATABASE_OID + 1)), ("datname", database), ("datdba", int(OWNER_OID)), ("encoding", int(6))];
         let open = [("datallowconn", Datum::Bool(true)), ("datconnlimit", int(-1)), ("dattablespace", int(1663))];
-        self.add("pg_database", &[&named[..], &collation, &open].concat());
+        self.add_row("pg_database", &[&named[..], &collation, &open].concat());
         for (oid, name, kind) in [(2, "heap", "t"), (403, "btree", "i")] {
-            self.add("pg_am", &[("oid", int(oid)), ("amname", text(name)), ("amtype", text(kind))]);
+            self.add_row("pg_am", &[("oid", int(oid)), ("amname", text(name)), ("amtype", text(kind))]);
         }
         for (oid, name) in [(1663, "pg_default"), (1664, "pg_global")] {
-            self.add("pg_tablespace", &[("oid", int(oid)), ("spcname", text(name)), ("spcowner", int(OWNER))]);
+            self.add_row("pg_tablespace", &[("oid", int(oid)), ("spcname", text(name)), ("spcowner", int(OWNER_OID))]);
         }
-        self.add(
+        self.add_row(
             "pg_collation",
             &[("oid", int(100)), ("collname", text("default")), ("collnamespace", int(PG_CATALOG_OID))],
         );
         let role_flags = ["rolinherit", "rolcanlogin"].map(|name| (name, Datum::Bool(true)));
-        let role = [("rolname", text(USER)), ("oid", int(OWNER)), ("rolconnlimit", int(-1))];
-        self.add("pg_roles", &[&role[..], &role_flags].concat());
-        self.add("pg_user", &[("usename", text(USER)), ("usesysid", int(OWNER))]);
+        let role = [("rolname", text(USER_NAME)), ("oid", int(OWNER_OID)), ("rolconnlimit", int(-1))];
+        self.add_row("pg_roles", &[&role[..], &role_flags].concat());
+        self.add_row("pg_user", &[("usename", text(USER_NAME)), ("usesysid", int(OWNER_OID))]);
         for (name, value) in SETTINGS {
             let values = [
                 ("name", text(name)),
@@ -452,18 +453,18 @@ impl SystemTableBuilder<'_> {
                 ("context", text("user")),
                 ("vartype", text("string")),
             ];
-            self.add("pg_settings", &values);
+            self.add_row("pg_settings", &values);
         }
     }
 
-    fn types(&mut self) {
+    fn add_types(&mut self) {
         for (oid, name, size, array, category, _) in ALL_TYPES.iter().copied() {
             let pseudo = category == 'P' || category == 'X';
             let procedure = |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
             let common = |size: i16, kind: &str, category: char| {
                 vec![
                     ("typnamespace", int(PG_CATALOG_OID)),
-                    ("typowner", int(OWNER)),
+                    ("typowner", int(OWNER_OID)),
                     ("typlen", int(size)),
                     ("typtype", text(kind)),
                     ("typcategory", text(&category.to_string())),
@@ -478,14 +479,14 @@ impl SystemTableBuilder<'_> {
             fields.extend([("oid", int(oid)), ("typname", text(name)), ("typarray", int(array))]);
             fields.extend([("typinput", procedure("in")), ("typoutput", procedure("out"))]);
             fields.extend([("typreceive", procedure("recv")), ("typsend", procedure("send"))]);
-            self.add("pg_type", &fields);
+            self.add_row("pg_type", &fields);
             if array != 0 {
                 let mut fields = common(-1, "b", 'A');
                 fields.extend([("oid", int(array)), ("typname", text(&format!("_{name}"))), ("typelem", int(oid))]);
                 let procedure = |name: &str| Datum::NamedOid(750, name.into());
                 fields.extend([("typinput", procedure("array_in")), ("typoutput", procedure("array_out"))]);
                 fields.extend([("typreceive", procedure("array_recv")), ("typsend", procedure("array_send"))]);
-                self.add("pg_type", &fields);
+                self.add_row("pg_type", &fields);
             }
         }
     }
@@ -498,7 +499,7 @@ impl SystemTableBuilder<'_> {
                 ("oid", int(oid)),
                 ("relname", text(name)),
                 ("relnamespace", int(PUBLIC_SCHEMA_OID)),
-                ("relowner", int(OWNER)),
+                ("relowner", int(OWNER_OID)),
                 (
                     "relam",
                     int(if kind == "i" {
@@ -519,10 +520,10 @@ impl SystemTableBuilder<'_> {
         };
         let mut fields = class(oid, name, if is_view { "v" } else { "r" }, relation.columns.len());
         fields.extend([("relhasindex", Datum::Bool(index.is_some())), ("relhasrules", Datum::Bool(is_view))]);
-        self.add("pg_class", &fields);
+        self.add_row("pg_class", &fields);
         if let Some(index) = &index {
-            self.add("pg_class", &class(oid_for_name(index), index, "i", relation.keys));
-            self.key(relation, index);
+            self.add_row("pg_class", &class(oid_for_name(index), index, "i", relation.keys));
+            self.add_primary_key(relation, index);
         }
         let table =
             [("table_catalog", text(self.database)), ("table_schema", text("public")), ("table_name", text(name))];
@@ -531,35 +532,35 @@ impl SystemTableBuilder<'_> {
             ("is_insertable_into", text("NO")),
             ("is_typed", text("NO")),
         ];
-        self.add("information_schema.tables", &[&table[..], &kind].concat());
+        self.add_row("information_schema.tables", &[&table[..], &kind].concat());
         if let Some(view) = &relation.view {
-            let owner = [("schemaname", text("public")), ("viewname", text(name)), ("viewowner", text(USER))];
-            self.add("pg_views", &[&owner[..], &[("definition", text(view))]].concat());
-            self.add("information_schema.views", &[&table[..], &[("view_definition", text(view))]].concat());
+            let owner = [("schemaname", text("public")), ("viewname", text(name)), ("viewowner", text(USER_NAME))];
+            self.add_row("pg_views", &[&owner[..], &[("definition", text(view))]].concat());
+            self.add_row("information_schema.views", &[&table[..], &[("view_definition", text(view))]].concat());
             let rule = [
                 ("oid", int(oid_for_name(view))),
                 ("rulename", text("_RETURN")),
                 ("ev_class", int(oid)),
                 ("ev_type", text("1")),
             ];
-            self.add("pg_rewrite", &rule);
+            self.add_row("pg_rewrite", &rule);
         } else {
-            self.add(
+            self.add_row(
                 "pg_tables",
-                &[("schemaname", text("public")), ("tablename", text(name)), ("tableowner", text(USER))],
+                &[("schemaname", text("public")), ("tablename", text(name)), ("tableowner", text(USER_NAME))],
             );
-            self.add(
+            self.add_row(
                 "pg_stat_user_tables",
                 &[("relid", int(oid)), ("schemaname", text("public")), ("relname", text(name))],
             );
         }
         for (at, (column, ty)) in (1_i64..).zip(&relation.columns) {
             let is_key = index.is_some() && at <= relation.keys as i64;
-            self.column(relation, at, column, *ty, is_key, &table);
+            self.add_column(relation, at, column, *ty, is_key, &table);
         }
     }
 
-    fn column(
+    fn add_column(
         &mut self,
         relation: &Relation,
         at: i64,
@@ -568,7 +569,7 @@ impl SystemTableBuilder<'_> {
         is_key: bool,
         table: &[(&str, Datum)],
     ) {
-        self.add(
+        self.add_row(
             "pg_attribute",
             &[
                 ("attrelid", int(relation.oid())),
@@ -591,7 +592,7 @@ impl SystemTableBuilder<'_> {
             ("data_type", text(&ty.name())),
             ("udt_catalog", text(self.database)),
             ("udt_schema", text("pg_catalog")),
-            ("udt_name", text(ty.row().map_or("text", |row| row.1))),
+            ("udt_name", text(ty.type_info().map_or("text", |row| row.1))),
             ("dtd_identifier", text(&at.to_string())),
             ("is_self_referencing", text("NO")),
             ("is_identity", text("NO")),
@@ -609,16 +610,16 @@ impl SystemTableBuilder<'_> {
             _ => None,
         };
         let precision: Vec<(&str, Datum)> = precision.into_iter().flatten().collect();
-        self.add("information_schema.columns", &[table, &fields, &precision].concat());
+        self.add_row("information_schema.columns", &[table, &fields, &precision].concat());
     }
 
     /// Adds the rows that describe a table's primary key.
-    fn key(&mut self, relation: &Relation, index: &str) {
+    fn add_primary_key(&mut self, relation: &Relation, index: &str) {
         let (oid, index_oid) = (relation.oid(), oid_for_name(index));
         let key_positions: Arc<[Datum]> = (1..=relation.keys as i64).map(Datum::Int).collect();
         let zeros: Arc<[Datum]> = key_positions.iter().map(|_| Datum::Int(0)).collect();
         let yes = |name| (name, Datum::Bool(true));
-        self.add(
+        self.add_row(
             "pg_index",
             &[
                 ("indexrelid", int(index_oid)),
@@ -637,7 +638,7 @@ impl SystemTableBuilder<'_> {
                 yes("indislive"),
             ],
         );
-        self.add(
+        self.add_row(
             "pg_constraint",
             &[
                 ("oid", int(index_oid + 1)),
@@ -656,15 +657,15 @@ impl SystemTableBuilder<'_> {
         let fields = [("constraint_name", text(index)), ("table_name", text(&relation.name))];
         let common = [&names[..], &schemas, &fields].concat();
         let kind = [("constraint_type", text("PRIMARY KEY")), ("is_deferrable", text("NO")), ("enforced", text("YES"))];
-        self.add("information_schema.table_constraints", &[&common[..], &kind].concat());
+        self.add_row("information_schema.table_constraints", &[&common[..], &kind].concat());
         for (at, (column, _)) in (1_i64..).zip(relation.columns.iter().take(relation.keys)) {
             let column = [("column_name", text(column)), ("ordinal_position", int(at))];
-            self.add("information_schema.key_column_usage", &[&common[..], &column].concat());
-            self.add("information_schema.constraint_column_usage", &[&common[..], &column].concat());
+            self.add_row("information_schema.key_column_usage", &[&common[..], &column].concat());
+            self.add_row("information_schema.constraint_column_usage", &[&common[..], &column].concat());
         }
         let index_row =
             [("schemaname", text("public")), ("tablename", text(&relation.name)), ("indexname", text(index))];
-        self.add("pg_indexes", &index_row);
+        self.add_row("pg_indexes", &index_row);
     }
 }
 
@@ -672,7 +673,7 @@ impl SystemTableBuilder<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scan {
     /// The relation's index in the catalog.
-    pub relation: usize,
+    pub relation_index: usize,
     /// Pushed-down conditions that every relevant row satisfies: a column index, an operator such as `<=`, and a value.
     pub conditions: Vec<(usize, &'static str, Datum)>,
     /// The maximum number of rows needed.

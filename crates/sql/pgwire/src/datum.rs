@@ -37,7 +37,7 @@ pub enum Datum {
 }
 
 /// Days from the Unix epoch to the Postgres epoch, 2000-01-01.
-const EPOCH: i32 = 10_957;
+const POSTGRES_EPOCH_DAYS: i32 = 10_957;
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// Maximum number of digits after the decimal point.
 pub(crate) const MAX_SCALE: u32 = 1000;
@@ -149,7 +149,7 @@ impl Datum {
 
     /// Casts the value to another type. Returns `None` if that type cannot represent it.
     pub(crate) fn cast(&self, to: PgType) -> Option<Datum> {
-        if let (Some(item), Datum::Array(items)) = (to.item(), self) {
+        if let (Some(item), Datum::Array(items)) = (to.element_type(), self) {
             return items
                 .iter()
                 .map(|one| one.cast(item))
@@ -158,7 +158,7 @@ impl Datum {
         }
         Some(match (self, to) {
             (Datum::Null, _) => Datum::Null,
-            (Datum::Text(text), to) => return read(text, to),
+            (Datum::Text(text), to) => return parse_datum(text, to),
             (value, to) if to.is_text() || to == PgType::JSON => Datum::text(value.to_text()),
             (Datum::NamedOid(number, _), to) if to.is_number() => Datum::Int(*number),
             (value, PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID | PgType::XID) => match value {
@@ -191,10 +191,14 @@ impl Datum {
             Datum::Float(number) => number.to_string(),
             Datum::Numeric(unscaled, scale) => format_decimal(*unscaled, *scale),
             Datum::Bytes(bytes) => format!("\\x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
-            Datum::Date(days) => date(i64::from(*days)),
-            Datum::Time(micros) => time(*micros),
+            Datum::Date(days) => format_date(i64::from(*days)),
+            Datum::Time(micros) => format_time(*micros),
             Datum::Timestamp(micros) => {
-                format!("{} {}+00", date(micros.div_euclid(MICROS_PER_DAY)), time(micros.rem_euclid(MICROS_PER_DAY)))
+                format!(
+                    "{} {}+00",
+                    format_date(micros.div_euclid(MICROS_PER_DAY)),
+                    format_time(micros.rem_euclid(MICROS_PER_DAY))
+                )
             }
             Datum::Array(items) => {
                 let item = |item: &Datum| match item {
@@ -213,7 +217,7 @@ impl Datum {
 
     /// Encodes the value in the Postgres binary format of a type.
     pub(crate) fn to_binary(&self, ty: PgType) -> Vec<u8> {
-        if let (Some(item), Datum::Array(items)) = (ty.item(), self) {
+        if let (Some(item), Datum::Array(items)) = (ty.element_type(), self) {
             return array_bytes(items, item);
         }
         match (self, ty) {
@@ -227,10 +231,10 @@ impl Datum {
             }
             (Datum::NamedOid(number, _), ty) if ty.is_oid_alias() => (*number as u32).to_be_bytes().to_vec(),
             (Datum::Bytes(bytes), _) => bytes.to_vec(),
-            (Datum::Date(days), _) => days.saturating_sub(EPOCH).to_be_bytes().to_vec(),
+            (Datum::Date(days), _) => days.saturating_sub(POSTGRES_EPOCH_DAYS).to_be_bytes().to_vec(),
             (Datum::Time(micros), _) => micros.to_be_bytes().to_vec(),
             (Datum::Timestamp(micros), _) => {
-                micros.saturating_sub(i64::from(EPOCH) * MICROS_PER_DAY).to_be_bytes().to_vec()
+                micros.saturating_sub(i64::from(POSTGRES_EPOCH_DAYS) * MICROS_PER_DAY).to_be_bytes().to_vec()
             }
             (value, PgType::NUMERIC) => encode_numeric(&value.to_text()),
             (value, _) => value.to_text().into_bytes(),
@@ -262,14 +266,14 @@ fn quote_array_element(text: &str) -> String {
 }
 
 /// Parses text as a value of the given type.
-pub(crate) fn read(text: &str, ty: PgType) -> Option<Datum> {
-    if let Some(item) = ty.item() {
+pub(crate) fn parse_datum(text: &str, ty: PgType) -> Option<Datum> {
+    if let Some(item) = ty.element_type() {
         let items = if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) {
             text.split_whitespace().map(|item| Some(item.to_owned())).collect()
         } else {
             array_items(text)?
         };
-        let read = |one: Option<String>| one.map_or(Some(Datum::Null), |text| read(&text, item));
+        let read = |one: Option<String>| one.map_or(Some(Datum::Null), |text| parse_datum(&text, item));
         return items.into_iter().map(read).collect::<Option<Vec<_>>>().map(|items| Datum::Array(items.into()));
     }
     let trimmed = text.trim();
@@ -361,7 +365,7 @@ fn read_timestamp(text: &str) -> Option<i64> {
 }
 
 /// Formats a Gregorian date, using Howard Hinnant's `civil_from_days`.
-fn date(days: i64) -> String {
+fn format_date(days: i64) -> String {
     let shifted = days + 719_468;
     let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
@@ -371,7 +375,7 @@ fn date(days: i64) -> String {
     format!("{:04}-{month:02}-{day:02}", year + era * 400 + i64::from(month <= 2))
 }
 
-fn time(micros: i64) -> String {
+fn format_time(micros: i64) -> String {
     let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
     let clock = format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
     if rest == 0 { clock } else { format!("{clock}.{rest:06}").trim_end_matches('0').to_owned() }
@@ -449,7 +453,7 @@ fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
         8 => Some(i64::from_be_bytes(value.try_into().ok()?)),
         _ => None,
     };
-    if let Some(item) = ty.item() {
+    if let Some(item) = ty.element_type() {
         return binary_array_to_text(value, item);
     }
     Some(match ty {
@@ -458,10 +462,14 @@ fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
         PgType::FLOAT4 => format!("{:e}", f32::from_be_bytes(value.try_into().ok()?)),
         PgType::FLOAT8 => format!("{:e}", f64::from_be_bytes(value.try_into().ok()?)),
         PgType::NUMERIC => decode_numeric(value)?,
-        PgType::DATE => date(i64::from(i32::try_from(int()?).ok()?) + i64::from(EPOCH)),
+        PgType::DATE => format_date(i64::from(i32::try_from(int()?).ok()?) + i64::from(POSTGRES_EPOCH_DAYS)),
         PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
-            let micros = int()?.checked_add(i64::from(EPOCH) * MICROS_PER_DAY)?;
-            format!("{}T{}", date(micros.div_euclid(MICROS_PER_DAY)), time(micros.rem_euclid(MICROS_PER_DAY)))
+            let micros = int()?.checked_add(i64::from(POSTGRES_EPOCH_DAYS) * MICROS_PER_DAY)?;
+            format!(
+                "{}T{}",
+                format_date(micros.div_euclid(MICROS_PER_DAY)),
+                format_time(micros.rem_euclid(MICROS_PER_DAY))
+            )
         }
         PgType::BYTEA => Datum::Bytes(value.into()).to_text(),
         PgType(0) | PgType::TEXT | PgType::VARCHAR | PgType::NAME | PgType::JSON | PgType::UNKNOWN | PgType::CHAR => {
@@ -495,7 +503,7 @@ fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
 }
 
 /// Formats a parameter as a SQL literal. Returns `None` for an unsupported binary format.
-pub(crate) fn to_literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
+pub(crate) fn parameter_to_literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
     let Some(value) = value else { return Some("NULL".to_owned()) };
     let ty = PgType(kind);
     let text = if is_binary { binary_to_text(value, ty)? } else { std::str::from_utf8(value).ok()?.to_owned() };
@@ -513,7 +521,7 @@ pub(crate) fn placeholder_literal(kind: u32) -> String {
         PgType::BOOL => "TRUE",
         PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => "'1970-01-01'",
         ty if ty.is_number() => "0",
-        ty if ty.item().is_some() => "'{}'",
+        ty if ty.element_type().is_some() => "'{}'",
         _ => "'0'",
     }
     .to_owned()
@@ -521,13 +529,13 @@ pub(crate) fn placeholder_literal(kind: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Datum, date, decode_numeric, encode_numeric, read, time, to_literal};
+    use super::{Datum, decode_numeric, encode_numeric, format_date, format_time, parameter_to_literal, parse_datum};
     use crate::types::PgType;
 
     #[test]
     fn text_and_binary_formats_round_trip() {
-        assert_eq!([0, 11_016, -1].map(date), ["1970-01-01", "2000-02-29", "1969-12-31"]);
-        assert_eq!(time(3_600_050_000), "01:00:00.05");
+        assert_eq!([0, 11_016, -1].map(format_date), ["1970-01-01", "2000-02-29", "1969-12-31"]);
+        assert_eq!(format_time(3_600_050_000), "01:00:00.05");
         assert_eq!(encode_numeric("-12345.67"), [0, 3, 0, 1, 0x40, 0, 0, 2, 0, 1, 0x09, 0x29, 0x1a, 0x2c]);
         for text in ["-12345.67", "0.00", "0.00012", "10000", "7"] {
             assert_eq!(decode_numeric(&encode_numeric(text)).as_deref(), Some(text));
@@ -537,23 +545,26 @@ mod tests {
         assert_eq!(encode_numeric("0.00"), [0, 0, 0, 0, 0, 0, 0, 2]);
         for (text, ty) in [
             ("2026-12-01 00:00:01.5+00", PgType::TIMESTAMPTZ),
-            ("{1,NULL,3}", PgType::INT4.array()),
-            ("{\"a b\",c,\"\"}", PgType::TEXT.array()),
+            ("{1,NULL,3}", PgType::INT4.array_type()),
+            ("{\"a b\",c,\"\"}", PgType::TEXT.array_type()),
             ("\\x00ff", PgType::BYTEA),
         ] {
-            assert_eq!(read(text, ty).expect("the value should parse").to_text(), text);
+            assert_eq!(parse_datum(text, ty).expect("the value should parse").to_text(), text);
         }
-        assert_eq!(read("2026-12-01T02:00+02", PgType::TIMESTAMPTZ), read("2026-12-01", PgType::TIMESTAMPTZ));
+        assert_eq!(
+            parse_datum("2026-12-01T02:00+02", PgType::TIMESTAMPTZ),
+            parse_datum("2026-12-01", PgType::TIMESTAMPTZ)
+        );
     }
 
     #[test]
     fn bind_parameters_are_converted_to_escaped_sql_literals() {
-        assert_eq!(to_literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
-        assert_eq!(to_literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
-        assert_eq!(to_literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));
-        assert_eq!(to_literal(None, 0, false).as_deref(), Some("NULL"));
-        assert_eq!(to_literal(Some(&[1]), 600, true), None);
+        assert_eq!(parameter_to_literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
+        assert_eq!(parameter_to_literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
+        assert_eq!(parameter_to_literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));
+        assert_eq!(parameter_to_literal(None, 0, false).as_deref(), Some("NULL"));
+        assert_eq!(parameter_to_literal(Some(&[1]), 600, true), None);
         let array = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9];
-        assert_eq!(to_literal(Some(&array), 1007, true).as_deref(), Some("'{9}'"));
+        assert_eq!(parameter_to_literal(Some(&array), 1007, true).as_deref(), Some("'{9}'"));
     }
 }

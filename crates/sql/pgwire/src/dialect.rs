@@ -2,7 +2,7 @@
 //! for a query.
 //!
 //! A query is compiled once, resolving names and types before any row is seen. The result is a tree of closures over an
-//! [`Env`], which holds the current row and the rows of enclosing queries.
+//! [`EvalContext`], which holds the current row and the rows of enclosing queries.
 
 mod expr;
 mod functions;
@@ -48,7 +48,7 @@ pub(crate) fn unsupported<T>(feature: impl Into<String>) -> Result<T> {
 /// The data for one query execution, including the rows of each scan in order.
 pub(crate) struct ExecutionData<'a> {
     pub(crate) catalog: &'a Catalog,
-    pub(crate) scans: Vec<Rows>,
+    pub(crate) scanned_rows: Vec<Rows>,
     /// The rows that each recursive query produced in its last iteration.
     pub(crate) working_tables: RefCell<Vec<Rows>>,
     pub(crate) budget: WorkBudget,
@@ -58,29 +58,29 @@ pub(crate) type Row = Vec<Datum>;
 pub(crate) type Rows = Rc<Vec<Row>>;
 
 /// The evaluation context: the current row and the rows of enclosing queries.
-pub(crate) struct Env<'a> {
+pub(crate) struct EvalContext<'a> {
     pub(crate) data: &'a ExecutionData<'a>,
     pub(crate) row: &'a [Datum],
     /// The rows of the current group.
     pub(crate) group: Option<&'a [Row]>,
     /// The window function values for the current row.
     pub(crate) window_values: &'a [i64],
-    pub(crate) outer: Option<&'a Env<'a>>,
+    pub(crate) outer: Option<&'a EvalContext<'a>>,
 }
 
-impl Env<'_> {
+impl EvalContext<'_> {
     /// Returns a context at the same query level with a different row.
-    pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
-        Env { data: self.data, row, group: None, window_values: &[], outer: self.outer }
+    pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> EvalContext<'b> {
+        EvalContext { data: self.data, row, group: None, window_values: &[], outer: self.outer }
     }
 
     /// Returns the context for a subquery, with this row as its outer row.
-    pub(crate) fn subquery_env<'b>(&'b self) -> Env<'b> {
-        Env { data: self.data, row: &[], group: None, window_values: &[], outer: Some(self) }
+    pub(crate) fn subquery_env<'b>(&'b self) -> EvalContext<'b> {
+        EvalContext { data: self.data, row: &[], group: None, window_values: &[], outer: Some(self) }
     }
 }
 
-pub(crate) type EvalFn = Rc<dyn Fn(&Env<'_>) -> Result<Datum>>;
+pub(crate) type EvalFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Datum>>;
 
 /// A compiled expression.
 #[derive(Clone)]
@@ -91,13 +91,13 @@ pub(crate) struct CompiledExpr {
     /// Whether the expression is set-returning: it yields an array whose elements become rows.
     pub(crate) is_set: bool,
     /// For a parameter, the cell that receives its inferred type.
-    pub(crate) parameter: Option<Rc<Cell<PgType>>>,
+    pub(crate) inferred_parameter_type: Option<Rc<Cell<PgType>>>,
     pub(crate) eval_fn: EvalFn,
 }
 
 impl CompiledExpr {
-    pub(crate) fn new(ty: PgType, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
-        CompiledExpr { ty, constant: None, is_set: false, parameter: None, eval_fn: Rc::new(run) }
+    pub(crate) fn new(ty: PgType, run: impl Fn(&EvalContext<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
+        CompiledExpr { ty, constant: None, is_set: false, inferred_parameter_type: None, eval_fn: Rc::new(run) }
     }
 
     pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
@@ -105,14 +105,14 @@ impl CompiledExpr {
         CompiledExpr { constant: Some(value), ..CompiledExpr::new(ty, move |_| Ok(known.clone())) }
     }
 
-    pub(crate) fn value(&self, env: &Env<'_>) -> Result<Datum> {
+    pub(crate) fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
         let value = (self.eval_fn)(env)?;
         env.data.budget.charge_value(&value)?;
         Ok(value)
     }
 
-    pub(crate) fn is_true(&self, env: &Env<'_>) -> Result<bool> {
-        Ok(self.value(env)? == Datum::Bool(true))
+    pub(crate) fn is_true(&self, env: &EvalContext<'_>) -> Result<bool> {
+        Ok(self.evaluate(env)? == Datum::Bool(true))
     }
 }
 
@@ -125,16 +125,16 @@ pub(crate) struct ScopeColumn {
 }
 
 /// A plan node that produces rows.
-pub(crate) struct Node {
+pub(crate) struct PlanNode {
     pub(crate) columns: Vec<ScopeColumn>,
     pub(crate) rows_fn: RowsFn,
 }
 
-pub(crate) type RowsFn = Rc<dyn Fn(&Env<'_>) -> Result<Rows>>;
+pub(crate) type RowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Rows>>;
 
 /// A query that is ready to run.
 pub struct Query {
-    node: Node,
+    node: PlanNode,
     scans: Vec<Scan>,
 }
 
@@ -161,7 +161,7 @@ impl Query {
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
         let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
-        let node = compiler.query(&query, None)?;
+        let node = compiler.compile_query(&query, None)?;
         Ok(Query { node, scans: compiler.scans })
     }
 
@@ -177,10 +177,10 @@ impl Query {
         let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
-        compiler.parameters = declared.iter().map(slot).collect();
-        compiler.query(&query, None)?;
+        compiler.parameter_types = declared.iter().map(slot).collect();
+        compiler.compile_query(&query, None)?;
         let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
-        Ok(compiler.parameters.iter().map(|ty| known(ty.get())).collect())
+        Ok(compiler.parameter_types.iter().map(|ty| known(ty.get())).collect())
     }
 
     /// Returns the scans of user relations that the query needs.
@@ -196,14 +196,19 @@ impl Query {
         self.node.columns.iter().map(|column| (column.name.clone(), known(column.ty))).collect()
     }
 
-    /// Runs the query. `scans` holds the rows of the user relations, in the order of [`Query::scans`].
+    /// Runs the query. `scanned_rows` holds the rows of the user relations, in the order of [`Query::scanned_rows`].
     ///
     /// # Errors
     /// Returns an error if evaluation fails, for example on an invalid cast.
-    pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
-        let scans = scans.into_iter().map(Rc::new).collect();
-        let data = ExecutionData { catalog, scans, working_tables: RefCell::default(), budget: WorkBudget::default() };
-        let env = Env { data: &data, row: &[], group: None, window_values: &[], outer: None };
+    pub fn run(
+        &self,
+        catalog: &Catalog,
+        scanned_rows: Vec<Vec<Vec<Datum>>>,
+    ) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
+        let scanned_rows = scanned_rows.into_iter().map(Rc::new).collect();
+        let data =
+            ExecutionData { catalog, scanned_rows, working_tables: RefCell::default(), budget: WorkBudget::default() };
+        let env = EvalContext { data: &data, row: &[], group: None, window_values: &[], outer: None };
         let rows = (self.node.rows_fn)(&env)?;
         // Charge the full size of every result value, because the caller serializes the rows and thereby copies values
         // that are shared in memory.

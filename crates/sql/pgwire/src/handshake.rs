@@ -3,22 +3,22 @@
 //! Only a successful [`Handshake`] creates a [`Connection`], so an unauthenticated client cannot run a statement.
 
 use crate::messages::{Reader, Writer, take_message, write_error};
-use crate::{Connection, Key, ProtocolError};
+use crate::{CancelKey, Connection, ProtocolError};
 use auth::{CredentialStore, SaslServer, SaslStep, ScramHash};
 
 /// Special request codes that a client sends instead of a protocol version in its first message.
-const SSL_REQUEST: i32 = 80_877_103;
-const GSS_REQUEST: i32 = 80_877_104;
-const CANCEL_REQUEST: i32 = 80_877_102;
+const SSL_REQUEST_CODE: i32 = 80_877_103;
+const GSS_REQUEST_CODE: i32 = 80_877_104;
+const CANCEL_REQUEST_CODE: i32 = 80_877_102;
 
-const SCRAM: &str = "SCRAM-SHA-256";
+const SCRAM_MECHANISM: &str = "SCRAM-SHA-256";
 
 /// The size limit for messages of an unauthenticated client, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// A connection that has not authenticated yet.
 pub struct Handshake<'a> {
-    key: Key,
+    key: CancelKey,
     credential_store: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
     input: Vec<u8>,
@@ -41,7 +41,7 @@ pub enum HandshakeStep<'a> {
     StartTls(Handshake<'a>),
     /// The client asks to cancel the statement running on another connection, identified by this key. The caller must
     /// close the connection that sent the request.
-    Cancel(Key),
+    Cancel(CancelKey),
     /// Authentication failed. Send the output and close the connection.
     Rejected,
     /// The client can run statements. The connection may already have input and output.
@@ -52,7 +52,7 @@ impl<'a> Handshake<'a> {
     /// Starts a handshake. Without `credential_store`, every client is accepted. `key` must be unpredictable, because
     /// any client that knows it can cancel this connection's statements.
     #[must_use]
-    pub fn new(key: Key, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
+    pub fn new(key: CancelKey, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
         Handshake { key, credential_store, offers_tls, input: Vec::new(), login: None }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Handshake<'a> {
         self.input.extend_from_slice(bytes);
         while let Some((kind, body)) = take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)? {
             let progress = match self.login.take() {
-                None => self.start(&mut Reader(&body), output)?,
+                None => self.handle_startup_message(&mut Reader(&body), output)?,
                 Some(login) if kind == b'p' => self.authenticate(login, &mut Reader(&body), output)?,
                 Some(_) => return Err(ProtocolError("the client must authenticate first")),
             };
@@ -74,17 +74,21 @@ impl<'a> Handshake<'a> {
         Ok(HandshakeStep::Pending(self))
     }
 
-    fn start(mut self, body: &mut Reader<'_>, output: &mut Vec<u8>) -> Result<HandshakeStep<'a>, ProtocolError> {
-        match body.int32()? {
-            SSL_REQUEST if std::mem::take(&mut self.offers_tls) => {
+    fn handle_startup_message(
+        mut self,
+        body: &mut Reader<'_>,
+        output: &mut Vec<u8>,
+    ) -> Result<HandshakeStep<'a>, ProtocolError> {
+        match body.read_i32()? {
+            SSL_REQUEST_CODE if std::mem::take(&mut self.offers_tls) => {
                 if !self.input.is_empty() {
                     return Err(ProtocolError("received unencrypted data after SSL request"));
                 }
                 output.push(b'S');
                 return Ok(HandshakeStep::StartTls(self));
             }
-            SSL_REQUEST | GSS_REQUEST => output.push(b'N'),
-            CANCEL_REQUEST => return Ok(HandshakeStep::Cancel((body.int32()?, body.int32()?))),
+            SSL_REQUEST_CODE | GSS_REQUEST_CODE => output.push(b'N'),
+            CANCEL_REQUEST_CODE => return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?))),
             version if version >> 16 == 3 => {
                 let Some(store) = self.credential_store else { return Ok(self.accept(None)) };
                 let mut user = "";
@@ -97,7 +101,7 @@ impl<'a> Handshake<'a> {
                 }
                 let exchange = SaslServer::scram_for_user(ScramHash::Sha256, user);
                 self.login = Some(Box::new(Login { store, user: user.to_owned(), exchange, has_started: false }));
-                write_authentication(output, 10, format!("{SCRAM}\0\0").as_bytes());
+                write_authentication(output, 10, format!("{SCRAM_MECHANISM}\0\0").as_bytes());
             }
             _ => return Err(ProtocolError("only protocol version 3 is supported")),
         }
@@ -112,12 +116,12 @@ impl<'a> Handshake<'a> {
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
         let mut message = body.0;
         if !std::mem::replace(&mut login.has_started, true) {
-            if body.read_cstring()? != SCRAM {
+            if body.read_cstring()? != SCRAM_MECHANISM {
                 return Err(ProtocolError("only SCRAM-SHA-256 authentication is supported"));
             }
-            let length = usize::try_from(body.int32()?)
+            let length = usize::try_from(body.read_i32()?)
                 .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
-            message = body.bytes(length)?;
+            message = body.read_bytes(length)?;
         }
         Ok(match login.exchange.step(message, login.store) {
             Ok(SaslStep::Continue(challenge)) => {
@@ -142,7 +146,7 @@ impl<'a> Handshake<'a> {
         let output = connection.output();
         write_authentication(output, 0, &[]);
         for (name, value) in [
-            ("server_version", crate::VERSION),
+            ("server_version", crate::SERVER_VERSION),
             ("server_encoding", "UTF8"),
             ("client_encoding", "UTF8"),
             ("DateStyle", "ISO, MDY"),
@@ -150,23 +154,23 @@ impl<'a> Handshake<'a> {
             ("integer_datetimes", "on"),
             ("standard_conforming_strings", "on"),
         ] {
-            Writer::message(output, b'S', |to| {
+            Writer::write_message(output, b'S', |to| {
                 to.write_cstring(name);
                 to.write_cstring(value);
             });
         }
-        Writer::message(output, b'K', |to| {
-            to.int32(self.key.0);
-            to.int32(self.key.1);
+        Writer::write_message(output, b'K', |to| {
+            to.write_i32(self.key.0);
+            to.write_i32(self.key.1);
         });
-        connection.ready();
+        connection.send_ready_for_query();
         HandshakeStep::Ready(Box::new(connection))
     }
 }
 
 fn write_authentication(output: &mut Vec<u8>, code: i32, data: &[u8]) {
-    Writer::message(output, b'R', |to| {
-        to.int32(code);
+    Writer::write_message(output, b'R', |to| {
+        to.write_i32(code);
         to.write_raw(data);
     });
 }

@@ -52,14 +52,14 @@ pub struct Column {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrontendRequest {
     /// Run these statements in order. Respond to each with [`Connection::columns`], [`Connection::row`] and
-    /// [`Connection::complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::ready`].
+    /// [`Connection::send_command_complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::send_ready_for_query`].
     SimpleQuery(String),
     /// Report a statement's parameter types with [`Connection::parameter_types`]. Nonzero types are already known.
     DescribeParameters(String, Vec<PgType>),
     /// Report a statement's columns with [`Connection::columns`], or call [`Connection::send_no_data`] if it returns no
     /// rows.
     Describe(String),
-    /// Run a statement and send its rows, without the column description, then call [`Connection::complete`].
+    /// Run a statement and send its rows, without the column description, then call [`Connection::send_command_complete`].
     Execute(String),
 }
 
@@ -79,7 +79,7 @@ struct Statement {
 struct Portal {
     text: String,
     /// The result format code of each column. A single code applies to all columns; none means text.
-    formats: Vec<i16>,
+    result_formats: Vec<i16>,
     /// Encoded row messages waiting for the next `Execute`.
     rows: VecDeque<Vec<u8>>,
     /// The size of `rows`, in bytes.
@@ -107,7 +107,7 @@ pub enum CopyFormat {
 }
 
 /// The process ID and secret key with which a client cancels its statement from another connection.
-pub type Key = (i32, i32);
+pub type CancelKey = (i32, i32);
 
 /// A client that has completed its [`Handshake`].
 pub struct Connection {
@@ -127,7 +127,7 @@ pub struct Connection {
 
 /// The Postgres version that the server reports. Clients choose their catalog queries based on it, and would assume an
 /// older catalog layout for a version below 12.
-pub const VERSION: &str = "15.0";
+pub const SERVER_VERSION: &str = "15.0";
 
 impl Connection {
     fn new(user: Option<String>, input: Vec<u8>) -> Connection {
@@ -167,7 +167,7 @@ impl Connection {
         matches!(self.phase, Phase::Terminated)
     }
 
-    /// Sets whether a transaction is open, as reported by the next [`Connection::ready`].
+    /// Sets whether a transaction is open, as reported by the next [`Connection::send_ready_for_query`].
     pub fn set_transaction(&mut self, is_open: bool) {
         self.in_transaction = is_open;
     }
@@ -197,7 +197,7 @@ impl Connection {
                 if !self.in_transaction {
                     self.portals.clear();
                 }
-                self.ready();
+                self.send_ready_for_query();
             }
             (_, Phase::Skip) => {}
             (b'Q', _) => {
@@ -206,7 +206,7 @@ impl Connection {
             }
             (b'P', _) => {
                 let (name, text) = (body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned());
-                let parameter_types = body.list(|body| Ok(body.int32()? as u32))?;
+                let parameter_types = body.read_list(|body| Ok(body.read_i32()? as u32))?;
                 if self.statements.len() >= MAX_STATEMENTS_OR_PORTALS
                     || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
                 {
@@ -214,19 +214,19 @@ impl Connection {
                     return Ok(None);
                 }
                 self.statements.insert(name, Statement { text, parameter_types });
-                Writer::message(&mut self.output, b'1', |_| {});
+                Writer::write_message(&mut self.output, b'1', |_| {});
             }
-            (b'B', _) => self.bind(body)?,
-            (b'D', _) => return self.describe(body),
-            (b'E', _) => return self.execute(body),
+            (b'B', _) => self.handle_bind(body)?,
+            (b'D', _) => return self.handle_describe(body),
+            (b'E', _) => return self.handle_execute(body),
             (b'C', _) => {
-                let (kind, name) = (body.byte()?, body.read_cstring()?);
+                let (kind, name) = (body.read_byte()?, body.read_cstring()?);
                 if kind == b'S' {
                     drop(self.statements.remove(name))
                 } else {
                     drop(self.portals.remove(name))
                 }
-                Writer::message(&mut self.output, b'3', |_| {});
+                Writer::write_message(&mut self.output, b'3', |_| {});
             }
             (b'H', _) => {}
             _ => self.send_error("0A000", "unsupported message type", None),
@@ -235,9 +235,9 @@ impl Connection {
     }
 
     /// Completes a statement with a command tag such as `SELECT 3`.
-    pub fn complete(&mut self, tag: &str) {
+    pub fn send_command_complete(&mut self, tag: &str) {
         let Some((name, most)) = self.running_portal.clone() else {
-            return Writer::message(&mut self.output, b'C', |to| to.write_cstring(tag));
+            return Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag));
         };
         if let Some(portal) = self.portals.get_mut(&name) {
             portal.tag = Some(tag.to_owned());
@@ -280,19 +280,19 @@ impl Connection {
     }
 
     /// Removes and returns up to `count` rows from a cursor.
-    pub fn fetch(&mut self, name: &str, count: usize) -> Vec<Vec<Datum>> {
+    pub fn fetch_from_cursor(&mut self, name: &str, count: usize) -> Vec<Vec<Datum>> {
         let Some(cursor) = self.cursors.get_mut(name) else { return Vec::new() };
         cursor.rows.drain(..count.min(cursor.rows.len())).collect()
     }
 
     /// Closes the named cursor, or all cursors if `name` is `None`.
-    pub fn close(&mut self, name: Option<&str>) {
+    pub fn close_cursors(&mut self, name: Option<&str>) {
         self.cursors.retain(|known, _| name.is_some_and(|name| name != known));
     }
 
     /// Sends the response to an empty query.
     pub fn send_empty_query(&mut self) {
-        Writer::message(&mut self.output, b'I', |_| {});
+        Writer::write_message(&mut self.output, b'I', |_| {});
     }
 
     /// Fails a statement with an error. `position` is the position of the offending character, counted from 1.
@@ -305,10 +305,10 @@ impl Connection {
     }
 
     /// Sends ReadyForQuery, which ends a simple query and clears any error state.
-    pub fn ready(&mut self) {
+    pub fn send_ready_for_query(&mut self) {
         self.phase = Phase::Ready;
         let state = if self.in_transaction { b'T' } else { b'I' };
-        Writer::message(&mut self.output, b'Z', |to| to.byte(state));
+        Writer::write_message(&mut self.output, b'Z', |to| to.write_byte(state));
     }
 }
 

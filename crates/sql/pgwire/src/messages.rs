@@ -25,12 +25,12 @@ pub(crate) fn take_message(
 pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, position: Option<usize>) {
     let position = position.map(|position| position.to_string());
     let fields = [(b'S', "ERROR"), (b'V', "ERROR"), (b'C', code), (b'M', message)];
-    Writer::message(output, b'E', |to| {
+    Writer::write_message(output, b'E', |to| {
         for (kind, text) in fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))) {
-            to.byte(kind);
+            to.write_byte(kind);
             to.write_cstring(text);
         }
-        to.byte(0);
+        to.write_byte(0);
     });
 }
 
@@ -38,40 +38,41 @@ pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, posit
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub(crate) fn bytes(&mut self, length: usize) -> Result<&'a [u8], ProtocolError> {
+    pub(crate) fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], ProtocolError> {
         let (bytes, rest) =
             self.0.split_at_checked(length).ok_or(ProtocolError("a message is shorter than its contents require"))?;
         self.0 = rest;
         Ok(bytes)
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, ProtocolError> {
-        Ok(self.bytes(1)?[0])
+    pub(crate) fn read_byte(&mut self) -> Result<u8, ProtocolError> {
+        Ok(self.read_bytes(1)?[0])
     }
 
-    pub(crate) fn int16(&mut self) -> Result<i16, ProtocolError> {
-        Ok(i16::from_be_bytes([self.byte()?, self.byte()?]))
+    pub(crate) fn read_i16(&mut self) -> Result<i16, ProtocolError> {
+        Ok(i16::from_be_bytes([self.read_byte()?, self.read_byte()?]))
     }
 
-    pub(crate) fn int32(&mut self) -> Result<i32, ProtocolError> {
-        let bytes = self.bytes(4)?;
+    pub(crate) fn read_i32(&mut self) -> Result<i32, ProtocolError> {
+        let bytes = self.read_bytes(4)?;
         Ok(i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
     /// Reads a null-terminated string.
     pub(crate) fn read_cstring(&mut self) -> Result<&'a str, ProtocolError> {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string is not null-terminated"))?;
-        let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
-        self.byte()?;
+        let text =
+            std::str::from_utf8(self.read_bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
+        self.read_byte()?;
         Ok(text)
     }
 
     /// Reads a count-prefixed list.
-    pub(crate) fn list<T>(
+    pub(crate) fn read_list<T>(
         &mut self,
         mut item: impl FnMut(&mut Reader<'a>) -> Result<T, ProtocolError>,
     ) -> Result<Vec<T>, ProtocolError> {
-        (0..self.int16()?).map(|_| item(self)).collect()
+        (0..self.read_i16()?).map(|_| item(self)).collect()
     }
 }
 
@@ -80,7 +81,7 @@ pub(crate) struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {
     /// Appends a message, filling in its length after the body is written.
-    pub(crate) fn message(to: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Writer<'_>)) {
+    pub(crate) fn write_message(to: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Writer<'_>)) {
         to.push(kind);
         let start = to.len();
         to.extend_from_slice(&[0; 4]);
@@ -89,15 +90,15 @@ impl Writer<'_> {
         to[start..start + 4].copy_from_slice(&length.to_be_bytes());
     }
 
-    pub(crate) fn byte(&mut self, byte: u8) {
+    pub(crate) fn write_byte(&mut self, byte: u8) {
         self.0.push(byte);
     }
 
-    pub(crate) fn int16(&mut self, number: i16) {
+    pub(crate) fn write_i16(&mut self, number: i16) {
         self.0.extend_from_slice(&number.to_be_bytes());
     }
 
-    pub(crate) fn int32(&mut self, number: i32) {
+    pub(crate) fn write_i32(&mut self, number: i32) {
         self.0.extend_from_slice(&number.to_be_bytes());
     }
 
@@ -112,8 +113,8 @@ impl Writer<'_> {
     }
 
     /// Writes a length-prefixed value.
-    pub(crate) fn value(&mut self, value: &[u8]) {
-        self.int32(value.len() as i32);
+    pub(crate) fn write_length_prefixed(&mut self, value: &[u8]) {
+        self.write_i32(value.len() as i32);
         self.0.extend_from_slice(value);
     }
 }

@@ -11,16 +11,16 @@ use std::collections::VecDeque;
 const MAX_PARAMETERS: usize = i16::MAX as usize;
 
 impl Connection {
-    pub(super) fn bind(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
+    pub(super) fn handle_bind(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
         let (portal, statement) = (body.read_cstring()?.to_owned(), body.read_cstring()?);
-        let formats = body.list(Reader::int16)?;
-        let values = body.list(|body| match body.int32()? {
+        let formats = body.read_list(Reader::read_i16)?;
+        let values = body.read_list(|body| match body.read_i32()? {
             -1 => Ok(None),
-            length => {
-                body.bytes(usize::try_from(length).map_err(|_| ProtocolError("invalid parameter length"))?).map(Some)
-            }
+            length => body
+                .read_bytes(usize::try_from(length).map_err(|_| ProtocolError("invalid parameter length"))?)
+                .map(Some),
         })?;
-        let results = body.list(Reader::int16)?;
+        let results = body.read_list(Reader::read_i16)?;
         let Some(Statement { text, parameter_types }) = self.statements.get(statement) else {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(());
@@ -29,7 +29,7 @@ impl Connection {
         for (at, value) in values.iter().enumerate() {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
             let kind = parameter_types.get(at).copied().unwrap_or(0);
-            let Some(literal) = datum::to_literal(*value, kind, is_binary) else {
+            let Some(literal) = datum::parameter_to_literal(*value, kind, is_binary) else {
                 self.send_error("22P03", "a parameter value is invalid for its type; send it as text", None);
                 return Ok(());
             };
@@ -49,17 +49,17 @@ impl Connection {
             return Ok(());
         }
         let rows = VecDeque::new();
-        self.portals.insert(portal, Portal { text, formats: results, rows, bytes: 0, tag: None });
-        Writer::message(&mut self.output, b'2', |_| {});
+        self.portals.insert(portal, Portal { text, result_formats: results, rows, bytes: 0, tag: None });
+        Writer::write_message(&mut self.output, b'2', |_| {});
         Ok(())
     }
 
-    pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (kind, name) = (body.byte()?, body.read_cstring()?);
+    pub(super) fn handle_describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+        let (kind, name) = (body.read_byte()?, body.read_cstring()?);
         if kind == b'P' {
             let Some(portal) = self.portals.get(name) else {
                 match self.cursor_columns(name) {
-                    Some(columns) => self.columns(&columns),
+                    Some(columns) => self.send_row_description(&columns),
                     None => self.send_error("34000", "the portal does not exist", None),
                 }
                 return Ok(None);
@@ -87,9 +87,9 @@ impl Connection {
     /// described next. The text has placeholder values for the parameters, because the result columns do not depend on
     /// the actual values.
     pub fn describe_parameters(&mut self, kinds: &[PgType]) -> String {
-        Writer::message(&mut self.output, b't', |to| {
-            to.int16(kinds.len() as i16);
-            kinds.iter().for_each(|kind| to.int32(kind.0 as i32));
+        Writer::write_message(&mut self.output, b't', |to| {
+            to.write_i16(kinds.len() as i16);
+            kinds.iter().for_each(|kind| to.write_i32(kind.0 as i32));
         });
         let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
         let Some(statement) = described else { return String::new() };
@@ -99,8 +99,8 @@ impl Connection {
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
-    pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (name, most) = (body.read_cstring()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
+    pub(super) fn handle_execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+        let (name, most) = (body.read_cstring()?.to_owned(), usize::try_from(body.read_i32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
             self.send_error("34000", "the portal does not exist", None);
             return Ok(None);
@@ -130,8 +130,8 @@ impl Connection {
             self.output.extend_from_slice(&row);
         }
         match &portal.tag {
-            Some(tag) if !is_full => Writer::message(&mut self.output, b'C', |to| to.write_cstring(tag)),
-            _ => Writer::message(&mut self.output, b's', |_| {}),
+            Some(tag) if !is_full => Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag)),
+            _ => Writer::write_message(&mut self.output, b's', |_| {}),
         }
     }
 }

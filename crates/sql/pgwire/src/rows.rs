@@ -5,30 +5,30 @@ use crate::{Column, Connection, CopyFormat, Datum, PgType};
 
 impl Connection {
     /// Sends the column description (RowDescription).
-    pub fn columns(&mut self, columns: &[Column]) {
+    pub fn send_row_description(&mut self, columns: &[Column]) {
         let portal = self.running_portal.as_ref().and_then(|(name, _)| self.portals.get(name));
-        let formats = portal.map(|portal| portal.formats.as_slice()).unwrap_or_default();
-        Writer::message(&mut self.output, b'T', |to| {
-            to.int16(columns.len() as i16);
+        let formats = portal.map(|portal| portal.result_formats.as_slice()).unwrap_or_default();
+        Writer::write_message(&mut self.output, b'T', |to| {
+            to.write_i16(columns.len() as i16);
             for (at, Column { name, ty }) in columns.iter().enumerate() {
                 to.write_cstring(name);
-                to.int32(0);
-                to.int16(0);
-                to.int32(ty.0 as i32);
-                to.int16(ty.size());
-                to.int32(-1);
-                to.int16(format_code(formats, at));
+                to.write_i32(0);
+                to.write_i16(0);
+                to.write_i32(ty.0 as i32);
+                to.write_i16(ty.size());
+                to.write_i32(-1);
+                to.write_i16(format_code(formats, at));
             }
         });
     }
 
     /// Reports that a statement returns no rows (NoData).
     pub fn send_no_data(&mut self) {
-        Writer::message(&mut self.output, b'n', |_| {});
+        Writer::write_message(&mut self.output, b'n', |_| {});
     }
 
     /// Buffers a row until it is sent, and returns its encoded size in bytes.
-    pub fn row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
+    pub fn buffer_row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
         let before = self.output.len();
         let Some((name, _)) = &self.running_portal else {
             write_row(row, columns, &[], &mut self.output);
@@ -36,7 +36,7 @@ impl Connection {
         };
         let Some(portal) = self.portals.get_mut(name) else { return 0 };
         let mut message = Vec::new();
-        write_row(row, columns, &portal.formats, &mut message);
+        write_row(row, columns, &portal.result_formats, &mut message);
         let length = message.len();
         portal.bytes += length;
         portal.rows.push_back(message);
@@ -46,37 +46,37 @@ impl Connection {
     /// Sends all rows as `COPY .. TO STDOUT` does, and completes the statement.
     pub fn send_copy_out(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
         let is_binary = format == CopyFormat::Binary;
-        Writer::message(&mut self.output, b'H', |to| {
-            to.byte(u8::from(is_binary));
-            to.int16(columns.len() as i16);
-            columns.iter().for_each(|_| to.int16(i16::from(is_binary)));
+        Writer::write_message(&mut self.output, b'H', |to| {
+            to.write_byte(u8::from(is_binary));
+            to.write_i16(columns.len() as i16);
+            columns.iter().for_each(|_| to.write_i16(i16::from(is_binary)));
         });
         if is_binary {
             // The header: the signature, no flags, and no header extension.
             let head = [&b"PGCOPY\n\xff\r\n\0"[..], &[0; 8]].concat();
-            Writer::message(&mut self.output, b'd', |to| to.write_raw(&head));
+            Writer::write_message(&mut self.output, b'd', |to| to.write_raw(&head));
         }
         for row in rows {
-            Writer::message(&mut self.output, b'd', |to| match format {
+            Writer::write_message(&mut self.output, b'd', |to| match format {
                 CopyFormat::Binary => {
-                    to.int16(row.len() as i16);
+                    to.write_i16(row.len() as i16);
                     row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
                 }
                 CopyFormat::Text | CopyFormat::Csv => to.write_raw(format_copy_line(row, format).as_bytes()),
             });
         }
         if is_binary {
-            Writer::message(&mut self.output, b'd', |to| to.int16(-1));
+            Writer::write_message(&mut self.output, b'd', |to| to.write_i16(-1));
         }
-        Writer::message(&mut self.output, b'c', |_| {});
+        Writer::write_message(&mut self.output, b'c', |_| {});
         let tag = format!("COPY {}", rows.len());
-        Writer::message(&mut self.output, b'C', |to| to.write_cstring(&tag));
+        Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(&tag));
     }
 }
 
 fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8>) {
-    Writer::message(to, b'D', |to| {
-        to.int16(row.len() as i16);
+    Writer::write_message(to, b'D', |to| {
+        to.write_i16(row.len() as i16);
         for (at, (value, column)) in row.iter().zip(columns).enumerate() {
             write_value(value, column.ty, format_code(formats, at) == 1, to);
         }
@@ -103,15 +103,15 @@ fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
 
 fn write_value(value: &Datum, ty: PgType, is_binary: bool, to: &mut Writer<'_>) {
     match (value, is_binary) {
-        (Datum::Null, _) => to.int32(-1),
-        (value, true) => to.value(&value.to_binary(ty)),
+        (Datum::Null, _) => to.write_i32(-1),
+        (value, true) => to.write_length_prefixed(&value.to_binary(ty)),
         (Datum::Array(items), false) if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) => {
-            to.value(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ").as_bytes());
+            to.write_length_prefixed(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ").as_bytes());
         }
         (Datum::Timestamp(_), false) if ty == PgType::TIMESTAMP => {
-            to.value(value.to_text().trim_end_matches("+00").as_bytes())
+            to.write_length_prefixed(value.to_text().trim_end_matches("+00").as_bytes())
         }
-        (value, false) => to.value(value.to_text().as_bytes()),
+        (value, false) => to.write_length_prefixed(value.to_text().as_bytes()),
     }
 }
 

@@ -3,16 +3,16 @@ use crate::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, Hand
 use auth::{BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
-fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+fn encode_message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
-const STARTUP: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
+const STARTUP_MESSAGE: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
 
 fn new_connection() -> Connection {
     let mut output = Vec::new();
-    let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP].concat(), &mut output);
+    let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP_MESSAGE].concat(), &mut output);
     let Ok(HandshakeStep::Ready(mut connection)) = progress else {
         panic!("the handshake should complete without a login")
     };
@@ -25,45 +25,47 @@ fn new_connection() -> Connection {
 #[test]
 fn simple_query_returns_rows() {
     let mut connection = new_connection();
-    connection.receive(&message(b'Q', b"SELECT 1\0"));
+    connection.receive(&encode_message(b'Q', b"SELECT 1\0"));
     assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::SimpleQuery("SELECT 1".to_owned()))));
-    connection.columns(&[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
-    connection.row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
-    connection.complete("SELECT 1");
-    connection.ready();
-    let expected = [message(b'D', b"\0\x01\0\0\0\x011"), message(b'C', b"SELECT 1\0"), message(b'Z', b"I")].concat();
+    connection.send_row_description(&[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    connection.buffer_row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    connection.send_command_complete("SELECT 1");
+    connection.send_ready_for_query();
+    let expected =
+        [encode_message(b'D', b"\0\x01\0\0\0\x011"), encode_message(b'C', b"SELECT 1\0"), encode_message(b'Z', b"I")]
+            .concat();
     assert!(connection.output().ends_with(&expected));
 }
 
 #[test]
 fn extended_query_binds_parameters_and_returns_rows_in_pages() {
     let mut connection = new_connection();
-    connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
-    connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
-    connection.receive(&message(b'E', b"p\0\0\0\0\x01"));
+    connection.receive(&encode_message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
+    connection.receive(&encode_message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
+    connection.receive(&encode_message(b'E', b"p\0\0\0\0\x01"));
     assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 'a''b', '$1'".to_owned()))));
     connection.output().clear();
     for number in 1..=2 {
-        connection.row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+        connection.buffer_row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
     }
-    connection.complete("SELECT 2");
-    let first = message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
-    assert_eq!(*connection.output(), [first, message(b's', b"")].concat());
+    connection.send_command_complete("SELECT 2");
+    let first = encode_message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
+    assert_eq!(*connection.output(), [first, encode_message(b's', b"")].concat());
     connection.output().clear();
-    connection.receive(&message(b'E', b"p\0\0\0\0\0"));
+    connection.receive(&encode_message(b'E', b"p\0\0\0\0\0"));
     assert_eq!(connection.next_request(), Ok(None));
-    assert!(connection.output().ends_with(&message(b'C', b"SELECT 2\0")));
+    assert!(connection.output().ends_with(&encode_message(b'C', b"SELECT 2\0")));
 }
 
 #[test]
 fn messages_after_an_error_are_skipped_until_sync() {
     let mut connection = new_connection();
-    connection.receive(&message(b'E', b"none\0\0\0\0\0"));
-    connection.receive(&message(b'P', b"\0SELECT 1\0\0\0"));
-    connection.receive(&message(b'S', b""));
+    connection.receive(&encode_message(b'E', b"none\0\0\0\0\0"));
+    connection.receive(&encode_message(b'P', b"\0SELECT 1\0\0\0"));
+    connection.receive(&encode_message(b'S', b""));
     assert_eq!(connection.next_request(), Ok(None));
     let kinds = connection.output().clone();
-    assert!(kinds.starts_with(b"E") && kinds.ends_with(&message(b'Z', b"I")) && !kinds.contains(&b'1'));
+    assert!(kinds.starts_with(b"E") && kinds.ends_with(&encode_message(b'Z', b"I")) && !kinds.contains(&b'1'));
 }
 
 /// One user, `ann`, with the password `secret`.
@@ -73,7 +75,7 @@ impl CredentialStore for SingleUserCredentials {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         let iterations = NonZeroU32::new(4096).expect("4096 should be nonzero");
         (user == "ann").then(|| ScramCredential::from_password(hash, "secret", b"salt".to_vec(), iterations))
     }
@@ -91,7 +93,7 @@ impl CredentialStore for SingleUserCredentials {
     }
 }
 
-fn pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
+fn receive_expecting_pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
     let mut output = Vec::new();
     let Ok(HandshakeStep::Pending(next)) = handshake.receive(bytes, &mut output) else {
         panic!("the handshake should still be pending")
@@ -103,16 +105,17 @@ fn log_in(password: &str) -> HandshakeStep<'static> {
     let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
     let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client")
         .expect("the SASL client should be created");
-    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP);
-    assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
+    let (handshake, offer) =
+        receive_expecting_pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP_MESSAGE);
+    assert_eq!(offer, encode_message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
     let first = client.first_message();
     let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
-    let (handshake, challenge) = pending(handshake, &message(b'p', &first));
+    let (handshake, challenge) = receive_expecting_pending(handshake, &encode_message(b'p', &first));
     let client_final = client
         .respond(&challenge[9..])
         .expect("the challenge should be valid")
         .expect("the client should send a proof");
-    handshake.receive(&message(b'p', &client_final), &mut Vec::new()).expect("the message should be valid")
+    handshake.receive(&encode_message(b'p', &client_final), &mut Vec::new()).expect("the message should be valid")
 }
 
 #[test]
@@ -120,8 +123,9 @@ fn only_the_right_password_creates_a_connection() {
     assert!(matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann")));
     assert!(matches!(log_in("guess"), HandshakeStep::Rejected));
     for kind in *b"QSPX" {
-        let (handshake, _) = pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP);
-        assert!(handshake.receive(&message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
+        let (handshake, _) =
+            receive_expecting_pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP_MESSAGE);
+        assert!(handshake.receive(&encode_message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
     }
 }
 
@@ -130,7 +134,7 @@ fn client_can_request_tls_only_once() {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
     let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("the server should accept TLS") };
-    assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
+    assert_eq!((output, receive_expecting_pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
     // Cleartext bytes sent right after the SSLRequest must be rejected. Otherwise they would be processed as if they
     // had arrived over TLS.
     assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
@@ -146,8 +150,8 @@ fn statement_with_too_many_or_too_large_parameters_is_rejected() {
     assert_eq!(substitute_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
     assert_eq!(substitute_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
     let mut connection = new_connection();
-    connection.receive(&message(b'P', b"\0SELECT $40000\0\0\0"));
-    connection.receive(&message(b'D', b"S\0"));
+    connection.receive(&encode_message(b'P', b"\0SELECT $40000\0\0\0"));
+    connection.receive(&encode_message(b'D', b"S\0"));
     assert_eq!(connection.next_request(), Ok(None));
     assert!(String::from_utf8_lossy(connection.output()).contains("54023"));
 }

@@ -46,9 +46,9 @@ kinds! {
 }
 
 /// A type's OID, name, size, array type OID, category and display name.
-pub(crate) type Row = (u32, &'static str, i16, u32, char, &'static str);
+pub(crate) type TypeInfo = (u32, &'static str, i16, u32, char, &'static str);
 
-pub(crate) const ALL_TYPES: &[Row] = &[
+pub(crate) const ALL_TYPES: &[TypeInfo] = &[
     (16, "bool", 1, 1000, 'B', "boolean"),
     (17, "bytea", -1, 1001, 'U', "bytea"),
     (18, "char", 1, 1002, 'Z', "\"char\""),
@@ -87,22 +87,22 @@ pub(crate) const ALL_TYPES: &[Row] = &[
 ];
 
 impl PgType {
-    pub(crate) fn row(self) -> Option<&'static Row> {
+    pub(crate) fn type_info(self) -> Option<&'static TypeInfo> {
         ALL_TYPES.iter().find(|row| row.0 == self.0)
     }
 
     /// Returns the binary size in bytes, or -1 for a variable-length type.
     pub(crate) fn size(self) -> i16 {
-        self.row().map_or(-1, |row| row.2)
+        self.type_info().map_or(-1, |row| row.2)
     }
 
     /// Returns the array type whose elements have this type.
-    pub(crate) fn array(self) -> PgType {
-        self.row().map_or(PgType(1009), |row| PgType(if row.3 == 0 { 1009 } else { row.3 }))
+    pub(crate) fn array_type(self) -> PgType {
+        self.type_info().map_or(PgType(1009), |row| PgType(if row.3 == 0 { 1009 } else { row.3 }))
     }
 
     /// Returns the element type of an array type.
-    pub(crate) fn item(self) -> Option<PgType> {
+    pub(crate) fn element_type(self) -> Option<PgType> {
         match self {
             PgType::INT2VECTOR => Some(PgType::INT2),
             PgType::OIDVECTOR => Some(PgType::OID),
@@ -126,14 +126,14 @@ impl PgType {
             other => other,
         };
         if let Some(item) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
-            return PgType::from_name(item).map(PgType::array);
+            return PgType::from_name(item).map(PgType::array_type);
         }
         ALL_TYPES.iter().find(|row| row.1 == name || row.5 == name).map(|row| PgType(row.0))
     }
 
     /// Returns the display name.
     pub(crate) fn name(self) -> String {
-        match (self.row(), self.item()) {
+        match (self.type_info(), self.element_type()) {
             (Some(row), _) => row.5.to_owned(),
             (None, Some(item)) => format!("{}[]", item.name()),
             (None, None) => "???".to_owned(),

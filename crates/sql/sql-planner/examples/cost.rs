@@ -9,7 +9,7 @@ use streams_dsl::{GlobalStores, InputRecord, MemoryStore, StateStore, Task};
 use thalweg_sql_planner::{Catalog, Headers, StatementOutcome};
 use types::{Offset, PartitionId, Timestamp};
 
-const KEYS: u64 = 100_000;
+const KEY_COUNT: u64 = 100_000;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -44,7 +44,7 @@ fn main() {
     let mut written = 0;
     for number in 0..records {
         // This odd multiplier visits all keys in a scrambled order.
-        let key = format!("key-{:06}", number * 77_773 % KEYS);
+        let key = format!("key-{:06}", number * 77_773 % KEY_COUNT);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);
         let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };

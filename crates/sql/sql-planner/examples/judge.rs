@@ -70,7 +70,7 @@ struct QueryOutput {
 }
 
 #[derive(Default, Serialize)]
-struct Result {
+struct CaseResult {
     id: String,
     out: Vec<Output>,
     sources: BTreeMap<String, SourceDescription>,
@@ -87,7 +87,7 @@ struct Result {
 struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
 
 /// Creates a registry with the schemas that the case's topics have before its first statement.
-fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::Invalid> {
+fn registry_for_case(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::ValidationError> {
     let (registry, statements) = (TestRegistry::default(), case.sql.concat().to_uppercase());
     for ((topic, facts), side) in case.topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
         let (kind, text) = match &facts[format!("{side}_schema")] {
@@ -128,22 +128,24 @@ fn main() {
     for line in input.lines() {
         let line = line.expect("standard input should be UTF-8");
         let case: Case<'_> = serde_json::from_str(&line).expect("each case should be JSON");
-        let panicked = || Result { error: Some("panicked".to_owned()), unsupported: true, ..Result::default() };
-        let mut result = std::panic::catch_unwind(|| run(&case)).unwrap_or_else(|_| panicked());
+        let panicked = || CaseResult { error: Some("panicked".to_owned()), unsupported: true, ..CaseResult::default() };
+        let mut result = std::panic::catch_unwind(|| run_case(&case)).unwrap_or_else(|_| panicked());
         result.id = case.id;
         let text = serde_json::to_string(&result).expect("the result should serialize");
         writeln!(output, "{text}").expect("standard output should be writable");
     }
 }
 
-fn run(case: &Case<'_>) -> Result {
-    let registry = match registry(case) {
+fn run_case(case: &Case<'_>) -> CaseResult {
+    let registry = match registry_for_case(case) {
         Ok(registry) => Arc::new(registry),
-        Err(invalid) => return Result { error: Some(invalid.to_string()), unsupported: true, ..Result::default() },
+        Err(invalid) => {
+            return CaseResult { error: Some(invalid.to_string()), unsupported: true, ..CaseResult::default() };
+        }
     };
     let mut catalog = Catalog::new(now).with_schemas(registry.clone());
     for (name, value) in &case.set {
-        catalog.set(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        catalog.set_property(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     }
     let (mut queries, mut selects, mut expected) = (Vec::new(), Vec::new(), Vec::new());
     let (mut topics, mut written) = (Topics::default(), Vec::new());
@@ -165,7 +167,7 @@ fn run(case: &Case<'_>) -> Result {
                 Ok(_) => {}
                 Err(err) => {
                     let (error, unsupported) = (Some(err.message), err.is_unsupported);
-                    return Result { error, at, unsupported, ..Result::default() };
+                    return CaseResult { error, at, unsupported, ..CaseResult::default() };
                 }
             }
         }
@@ -173,7 +175,7 @@ fn run(case: &Case<'_>) -> Result {
     let by_topic = |topic: &str| catalog.sources().find(|source| source.topic == topic);
     for (at, input) in case.records.iter().enumerate() {
         if let Some(source) = by_topic(&input.t) {
-            topics.push(&input.t, case.sql.len() + at, encode(input, source));
+            topics.push(&input.t, case.sql.len() + at, encode_input(input, source));
         }
     }
     for (index, (at, query)) in queries.iter().enumerate() {
@@ -188,23 +190,24 @@ fn run(case: &Case<'_>) -> Result {
         written.push(query.into.topic.clone());
     }
     if let Some((topic, at, record)) = topics.find_mismatches(&expected).into_iter().next() {
-        return Result { error: Some(format!("{topic} has {record:?}")), at, ..Result::default() };
+        return CaseResult { error: Some(format!("{topic} has {record:?}")), at, ..CaseResult::default() };
     }
     written.sort();
     written.dedup();
     let records = written.iter().filter_map(|topic| Some((topic, by_topic(topic)?, topics.0.get(topic)?)));
-    let out = records
-        .flat_map(|(topic, source, records)| records.iter().map(move |(_, record)| decode(topic, source, record)));
+    let out = records.flat_map(|(topic, source, records)| {
+        records.iter().map(move |(_, record)| decode_output(topic, source, record))
+    });
     let formatted = |source: &Source| SourceDescription {
         kind: if source.is_table { "TABLE" } else { "STREAM" },
-        schema: source.schema(),
+        schema: source.format_columns(),
     };
     let sources = catalog.sources().map(|source| (source.name.clone(), formatted(source))).collect();
     let mut query_outputs: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
     for (at, select_query) in &selects {
         query_outputs[*at] = Some(topics.run_select(select_query));
     }
-    Result { out: out.collect(), sources, answers: query_outputs, ..Result::default() }
+    CaseResult { out: out.collect(), sources, answers: query_outputs, ..CaseResult::default() }
 }
 
 impl Topics {
@@ -262,9 +265,9 @@ impl Topics {
         for (topic, _, record) in self.records_in_order(&select_query.topics()) {
             driver.pipe_record(&topic, record).expect("the query should process every record");
         }
-        let found = driver.read_records(TransientQuery::TOPIC).into_iter();
+        let found = driver.read_records(TransientQuery::OUTPUT_TOPIC).into_iter();
         let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
-            select_query.read(TransientQuery::TOPIC, key.as_deref(), value.as_deref(), timestamp)
+            select_query.decode_output_record(TransientQuery::OUTPUT_TOPIC, key.as_deref(), value.as_deref(), timestamp)
         });
         let rows = if select_query.is_push {
             let rows = found.filter_map(|found| found.row.map(|row| row.0));
@@ -297,7 +300,7 @@ fn raw_json(json: String) -> Box<RawValue> {
     RawValue::from_string(json).expect("the value should be valid JSON")
 }
 
-fn encode(input: &Input<'_>, source: &Source) -> TestRecord {
+fn encode_input(input: &Input<'_>, source: &Source) -> TestRecord {
     let text = |raw: &Option<&RawValue>| raw.map(|raw| raw.get().to_owned()).filter(|raw| raw != "null");
     let mut key = text(&input.k).and_then(|key| source.key_from_json(&key));
     if let (Some(key), Some((start, end, kind))) = (&mut key, &input.w) {
@@ -315,7 +318,7 @@ fn encode(input: &Input<'_>, source: &Source) -> TestRecord {
     TestRecord { key, value, timestamp: types::Timestamp(input.ts), headers: Headers(headers) }
 }
 
-fn decode(topic: &str, source: &Source, record: &TestRecord) -> Output {
+fn decode_output(topic: &str, source: &Source, record: &TestRecord) -> Output {
     let (mut key, mut w) = (record.key.clone(), None);
     if let Some(key) = &mut key {
         let time = |key: &mut Vec<u8>| {

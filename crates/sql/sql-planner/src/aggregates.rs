@@ -117,9 +117,9 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
 ];
 
 /// `COUNT`.
-pub(crate) static COUNT: &Aggregate = &ALL_AGGREGATES[0];
+pub(crate) static COUNT_AGGREGATE: &Aggregate = &ALL_AGGREGATES[0];
 
-pub(crate) fn find(name: &str) -> Option<&'static Aggregate> {
+pub(crate) fn find_aggregate(name: &str) -> Option<&'static Aggregate> {
     ALL_AGGREGATES.iter().find(|aggregate| aggregate.name == name)
 }
 
@@ -228,7 +228,7 @@ impl AggregateCall {
     }
 
     /// Returns the initial state.
-    pub(crate) fn start(&self) -> Value {
+    pub(crate) fn initial_state(&self) -> Value {
         match self.kind {
             AggregateKind::Count => Value::BigInt(0),
             AggregateKind::Sum | AggregateKind::SumList => match &self.input_type {
@@ -251,22 +251,22 @@ impl AggregateCall {
 
     /// Adds a row to the state.
     pub(crate) fn add(&self, state: &mut Value, row: &[Value]) {
-        self.change(state, row, 1);
+        self.update_state(state, row, 1);
     }
 
     /// Retracts a row from the state.
     pub(crate) fn retract(&self, state: &mut Value, row: &[Value]) {
-        self.change(state, row, -1);
+        self.update_state(state, row, -1);
     }
 
-    fn change(&self, state: &mut Value, row: &[Value], sign: i64) {
+    fn update_state(&self, state: &mut Value, row: &[Value], sign: i64) {
         let Some(first) = self.arguments.first() else {
             if let Value::BigInt(count) = state {
                 *count += sign;
             }
             return;
         };
-        let value = first.value(row);
+        let value = first.eval_or_null(row);
         match (self.kind, &mut *state) {
             (AggregateKind::Count, Value::BigInt(count)) => *count += if value.is_null() { 0 } else { sign },
             (AggregateKind::Sum, state) => update_sum(state, &value, sign),
@@ -278,7 +278,7 @@ impl AggregateCall {
             (AggregateKind::Average, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x]),
             (AggregateKind::Variance { .. }, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
             (AggregateKind::Correlation, _) => {
-                let other = self.arguments[1].value(row).as_f64();
+                let other = self.arguments[1].eval_or_null(row).as_f64();
                 let pair = value.as_f64().zip(other);
                 update_moments(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
             }
@@ -286,7 +286,7 @@ impl AggregateCall {
             (AggregateKind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
             (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
             (AggregateKind::Attribute | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
-                count(state, value, sign)
+                adjust_value_count(state, value, sign)
             }
             (AggregateKind::Collect { is_set }, Value::Array(items)) => {
                 let known = items.iter().rposition(|item| *item == value);
@@ -319,7 +319,7 @@ impl AggregateCall {
             (AggregateKind::TopK { .. }, Value::Array(items)) if !value.is_null() => {
                 let item = match self.arguments.len() {
                     1 => value,
-                    _ => Value::Struct(self.arguments.iter().map(|argument| argument.value(row)).collect()),
+                    _ => Value::Struct(self.arguments.iter().map(|argument| argument.eval_or_null(row)).collect()),
                 };
                 if let Some(items) = self.insert_top_k(items, item) {
                     *state = items.into();
@@ -372,7 +372,9 @@ impl AggregateCall {
                 mut a,
                 Value::Map(pairs),
             ) => {
-                pairs.iter().for_each(|(value, times)| count(&mut a, value.clone(), times.as_i64().unwrap_or(0)));
+                pairs
+                    .iter()
+                    .for_each(|(value, times)| adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0)));
                 a
             }
             (AggregateKind::TopK { .. }, Value::Array(a), Value::Array(b)) => {
@@ -457,7 +459,7 @@ fn update_moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: 
 }
 
 /// Adjusts a value's count, and removes the value when the count reaches zero.
-fn count(state: &mut Value, value: Value, times: i64) {
+fn adjust_value_count(state: &mut Value, value: Value, times: i64) {
     let Value::Map(pairs) = &*state else { return };
     let mut pairs = pairs.to_vec();
     match pairs.binary_search_by(|(known, _)| known.cmp(&value)) {

@@ -52,7 +52,7 @@ pub(crate) enum ExpressionKind {
     Call {
         name: String,
         arguments: Vec<Expression>,
-        star: bool,
+        has_star_argument: bool,
     },
     Lambda {
         names: Vec<String>,
@@ -78,7 +78,7 @@ pub(crate) enum ExpressionKind {
     IsNull(Box<Expression>),
     Case {
         operand: Option<Box<Expression>>,
-        whens: Vec<(Expression, Expression)>,
+        when_clauses: Vec<(Expression, Expression)>,
         else_result: Option<Box<Expression>>,
     },
     Cast(Box<Expression>, TypeName),
@@ -94,7 +94,7 @@ pub(crate) enum ExpressionKind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum DeclaredColumnRole {
     Value,
     Key,
     PrimaryKey,
@@ -106,7 +106,7 @@ pub(crate) enum Role {
 pub(crate) struct ColumnDefinition {
     pub(crate) name: Name,
     pub(crate) ty: TypeName,
-    pub(crate) role: Role,
+    pub(crate) role: DeclaredColumnRole,
 }
 
 /// `name = value` in `WITH (..)`.
@@ -117,7 +117,7 @@ pub(crate) struct WithOption {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Item {
+pub(crate) enum SelectItem {
     Wildcard,
     QualifiedWildcard(Name),
     /// `struct->*`, which selects every field of a struct.
@@ -156,7 +156,7 @@ pub(crate) enum JoinKind {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Within {
+pub(crate) struct WithinClause {
     pub(crate) before: Duration,
     pub(crate) after: Duration,
     pub(crate) grace: Option<Duration>,
@@ -167,7 +167,7 @@ pub(crate) struct Join {
     pub(crate) pos: usize,
     pub(crate) kind: JoinKind,
     pub(crate) source: FromClause,
-    pub(crate) within: Option<Within>,
+    pub(crate) within: Option<WithinClause>,
     pub(crate) on: Expression,
 }
 
@@ -195,7 +195,7 @@ pub(crate) enum Emit {
 #[derive(Clone, Debug)]
 pub(crate) struct Select {
     pub(crate) pos: usize,
-    pub(crate) items: Vec<(usize, Item)>,
+    pub(crate) items: Vec<(usize, SelectItem)>,
     pub(crate) distinct: bool,
     pub(crate) from: FromClause,
     pub(crate) joins: Vec<Join>,
@@ -210,7 +210,7 @@ pub(crate) struct Select {
 }
 
 impl Select {
-    pub(crate) fn new(pos: usize, items: Vec<(usize, Item)>, from: FromClause) -> Select {
+    pub(crate) fn new(pos: usize, items: Vec<(usize, SelectItem)>, from: FromClause) -> Select {
         Select {
             pos,
             items,
@@ -231,7 +231,7 @@ impl Select {
 
 /// The part of a `CREATE` statement other than its columns or query.
 #[derive(Clone, Debug)]
-pub(crate) struct Create {
+pub(crate) struct CreateHeader {
     pub(crate) name: Name,
     pub(crate) is_table: bool,
     pub(crate) or_replace: bool,
@@ -261,8 +261,8 @@ pub enum QueryControl {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Statement {
-    CreateSource(Create, Vec<ColumnDefinition>),
-    CreateAs(Create, Box<Select>),
+    CreateSource(CreateHeader, Vec<ColumnDefinition>),
+    CreateAs(CreateHeader, Box<Select>),
     InsertSelect(Name, Box<Select>),
     InsertValues {
         name: Name,

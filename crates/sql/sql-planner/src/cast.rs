@@ -60,7 +60,7 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
             write_value_text(value, from, &mut formatted)?;
             Value::from(formatted)
         }
-        (Value::Text(text), to) => return read(text, to),
+        (Value::Text(text), to) => return parse_value(text, to),
         (Value::Int(number), Type::BigInt) => Value::BigInt(i64::from(*number)),
         (_, Type::Double) => Value::Double(value.as_f64()?),
         (Value::Decimal(number), Type::Int) => Value::Int(number.integer_part() as i32),
@@ -103,7 +103,7 @@ pub(crate) fn to_decimal(value: &Value) -> Option<Decimal> {
 }
 
 /// Parses text as a value of the given type.
-pub(crate) fn read(text: &str, to: &Type) -> Option<Value> {
+pub(crate) fn parse_value(text: &str, to: &Type) -> Option<Value> {
     let trimmed = text.trim();
     Some(match to {
         Type::String => Value::text(text),
@@ -155,7 +155,7 @@ fn write_value_text(value: &Value, ty: &Type, to: &mut String) -> Option<()> {
         (Value::Double(number), _) => to.push_str(&format_double(*number)),
         (Value::Decimal(number), _) => write!(to, "{number}").ok()?,
         (Value::Text(text), _) => to.push_str(text),
-        (Value::Bytes(bytes), _) => to.push_str(&crate::encoding::base64(bytes)),
+        (Value::Bytes(bytes), _) => to.push_str(&crate::encoding::encode_base64(bytes)),
         (Value::Date(days), _) => to.push_str(&time::format_date(*days)?),
         (Value::Time(millis), _) => to.push_str(&time::format_time(*millis)),
         (Value::Timestamp(millis), _) => to.push_str(&time::format_timestamp(*millis)?),

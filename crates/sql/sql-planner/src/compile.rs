@@ -1,7 +1,7 @@
 //! Compiles syntax tree expressions to executable ones: resolves columns and checks types.
 
 use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
-use crate::cast::{cast, is_castable, is_implicit_cast, read};
+use crate::cast::{cast, is_castable, is_implicit_cast, parse_value};
 use crate::decimal::{Decimal, MAX_PRECISION};
 use crate::error::{Result, error_at};
 use crate::expr::{ArithmeticOp, Clock, ComparisonOp, Expr, ExprKind};
@@ -55,7 +55,7 @@ pub(crate) struct Compiler<'a> {
     pub(crate) clock: Clock,
     /// Whether table functions are allowed here.
     pub(crate) allows_table_functions: bool,
-    locals: Vec<(String, Type)>,
+    lambda_parameters: Vec<(String, Type)>,
     /// The number of operators compiled so far.
     size: usize,
 }
@@ -68,7 +68,7 @@ impl<'a> Compiler<'a> {
             call_resolver: None,
             clock,
             allows_table_functions: false,
-            locals: Vec::new(),
+            lambda_parameters: Vec::new(),
             size: 0,
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn parse_string_literal(&self, at: usize, text: &str, to: &Type) -> Result<Expr> {
-        match read(text, to) {
+        match parse_value(text, to) {
             Some(value) => Ok(Expr::literal(value, to.clone())),
             None => error_at(at, format!("'{text}' is not a valid {to}")),
         }
@@ -112,7 +112,7 @@ impl<'a> Compiler<'a> {
     }
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
-        self.count_operators(written.pos, 1)?;
+        self.add_to_operator_count(written.pos, 1)?;
         // Handle binary operators here instead of in `compile_non_binary`. Long operator chains cause the deepest
         // recursion, and that function has a large stack frame.
         let compiled = match (self.compile_special_call(written)?, &written.kind) {
@@ -128,7 +128,7 @@ impl<'a> Compiler<'a> {
 
     /// Adds `operators` to the size of the compiled expression, and fails if the size limit is exceeded. Limiting the
     /// SQL text is not enough, because `BETWEEN`, `IN` and `CASE` duplicate their operand when compiled.
-    fn count_operators(&mut self, at: usize, operators: usize) -> Result<()> {
+    fn add_to_operator_count(&mut self, at: usize, operators: usize) -> Result<()> {
         self.size += operators;
         if self.size > EXPRESSION_SIZE_MAX {
             return error_at(at, format!("this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"));
@@ -151,8 +151,10 @@ impl<'a> Compiler<'a> {
         }
         let at = written.pos;
         let (kind, ty) = match &written.kind {
-            Written::Column { table, name } => return self.column(at, table.as_deref(), name),
-            Written::Call { name, arguments, star } => return self.compile_call(at, name, arguments, *star),
+            Written::Column { table, name } => return self.compile_column(at, table.as_deref(), name),
+            Written::Call { name, arguments, has_star_argument } => {
+                return self.compile_call(at, name, arguments, *has_star_argument);
+            }
             Written::Lambda { .. } => {
                 return error_at(
                     at,
@@ -180,10 +182,12 @@ impl<'a> Compiler<'a> {
                 (ExprKind::Like(Box::new(value), Box::new(pattern), *escape), Type::Boolean)
             }
             Written::IsNull(a) => (ExprKind::IsNull(Box::new(self.compile(a)?)), Type::Boolean),
-            Written::Case { operand, whens, else_result } => self.compile_case(at, operand, whens, else_result)?,
-            Written::Cast(a, to) => return self.cast(at, a, to),
-            Written::Index(a, index) => self.index(at, a, index)?,
-            Written::Field(a, name) => self.field(at, a, name)?,
+            Written::Case { operand, when_clauses, else_result } => {
+                self.compile_case(at, operand, when_clauses, else_result)?
+            }
+            Written::Cast(a, to) => return self.compile_cast(at, a, to),
+            Written::Index(a, index) => self.compile_subscript(at, a, index)?,
+            Written::Field(a, name) => self.compile_field_access(at, a, name)?,
             Written::SubqueryResult(values, ty) => return scalar_subquery_literal(at, values, ty),
             Written::Query(_) => {
                 let fix = "move it to WHERE, or select it as a column in FROM (SELECT ..)";
@@ -194,18 +198,18 @@ impl<'a> Compiler<'a> {
         Ok(Expr { kind, ty })
     }
 
-    fn column(&self, at: usize, table: Option<&str>, name: &str) -> Result<Expr> {
+    fn compile_column(&self, at: usize, table: Option<&str>, name: &str) -> Result<Expr> {
         if table.is_none()
-            && let Some(local) = self.locals.iter().rposition(|(known, _)| known == name)
+            && let Some(local) = self.lambda_parameters.iter().rposition(|(known, _)| known == name)
         {
-            return Ok(Expr { kind: ExprKind::Local(local), ty: self.locals[local].1.clone() });
+            return Ok(Expr { kind: ExprKind::Local(local), ty: self.lambda_parameters[local].1.clone() });
         }
-        let found = self.find(at, table, name)?;
+        let found = self.resolve_column_index(at, table, name)?;
         Ok(Expr::column(found, self.columns[found].sql_type.clone()))
     }
 
     /// Resolves a column name to its index.
-    pub(crate) fn find(&self, at: usize, table: Option<&str>, name: &str) -> Result<usize> {
+    pub(crate) fn resolve_column_index(&self, at: usize, table: Option<&str>, name: &str) -> Result<usize> {
         let is_match = |column: &&Column| column.name == name && table.is_none_or(|table| column.table == table);
         let mut found = self.columns.iter().enumerate().filter(|(_, column)| is_match(column));
         match (found.next(), found.next()) {
@@ -385,7 +389,7 @@ impl<'a> Compiler<'a> {
                 }
             }
         }
-        self.count_operators(value.pos, found.size() * (groups.len() - 1))?;
+        self.add_to_operator_count(value.pos, found.operator_count() * (groups.len() - 1))?;
         let boolean = |kind| Expr { kind, ty: Type::Boolean };
         let tests =
             groups.into_iter().map(|(ty, items)| boolean(ExprKind::In(Box::new(cast_to(found.clone(), &ty)), items)));
@@ -422,7 +426,7 @@ impl<'a> Compiler<'a> {
         Ok((ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise), ty))
     }
 
-    fn cast(&mut self, at: usize, value: &Expression, to: &TypeName) -> Result<Expr> {
+    fn compile_cast(&mut self, at: usize, value: &Expression, to: &TypeName) -> Result<Expr> {
         let (value, to) = (self.compile(value)?, Type::resolve(to, self.types)?);
         if !is_castable(&value.ty, &to) {
             return error_at(at, format!("{} cannot be cast to {to}", value.ty));
@@ -430,7 +434,7 @@ impl<'a> Compiler<'a> {
         Ok(Expr { kind: ExprKind::Cast(Box::new(value)), ty: to })
     }
 
-    fn index(&mut self, at: usize, value: &Expression, index: &Expression) -> Result<(ExprKind, Type)> {
+    fn compile_subscript(&mut self, at: usize, value: &Expression, index: &Expression) -> Result<(ExprKind, Type)> {
         let value = self.compile(value)?;
         match value.ty.clone() {
             Type::Array(ty) => {
@@ -452,10 +456,10 @@ impl<'a> Compiler<'a> {
     }
 
     fn compile_call(&mut self, at: usize, name: &str, arguments: &[Expression], star: bool) -> Result<Expr> {
-        if let Some(walk) = lambdas::higher_order_fn(name) {
+        if let Some(walk) = lambdas::find_higher_order_fn(name) {
             return self.compile_higher_order(at, name, walk, arguments);
         }
-        if crate::aggregates::find(name).is_some() {
+        if crate::aggregates::find_aggregate(name).is_some() {
             return error_at(
                 at,
                 format!("aggregate function {name} is allowed only in SELECT or HAVING, with GROUP BY"),
@@ -468,7 +472,8 @@ impl<'a> Compiler<'a> {
             return Ok(Expr { kind: ExprKind::Json(Box::new(self.compile(value)?)), ty: Type::String });
         }
         let Some(function) = functions::find(name) else {
-            let known: Vec<&str> = functions::ALL.iter().flat_map(|all| all.iter().map(|known| known.name)).collect();
+            let known: Vec<&str> =
+                functions::FUNCTIONS_BY_CATEGORY.iter().flat_map(|all| all.iter().map(|known| known.name)).collect();
             return error_at(at, format!("unknown function {name}{}", suggest_name(name, &known)));
         };
         if star {

@@ -29,7 +29,7 @@ pub(crate) enum Rounding {
 }
 
 /// Returns `number / by`, rounded.
-fn divide(number: i128, by: i128, rounding: Rounding) -> i128 {
+fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
     let (quotient, rest) = (number / by, number % by);
     if rest == 0 {
         return quotient;
@@ -90,7 +90,7 @@ impl Decimal {
             Ordering::Equal => self.unscaled,
             Ordering::Greater => self.unscaled.checked_mul(power_of_ten(scale - self.scale)?)?,
             Ordering::Less => match power_of_ten(self.scale - scale) {
-                Some(by) => divide(self.unscaled, by, rounding),
+                Some(by) => divide_rounded(self.unscaled, by, rounding),
                 None => 0,
             },
         };
@@ -143,7 +143,7 @@ impl Decimal {
             quotient += 1;
         }
         if more < 0 {
-            quotient = divide(quotient, power_of_ten(u32::try_from(-more).ok()?)?, Rounding::HalfUp);
+            quotient = divide_rounded(quotient, power_of_ten(u32::try_from(-more).ok()?)?, Rounding::HalfUp);
         }
         let is_negative = (self.unscaled < 0) != (by.unscaled < 0);
         Some(Decimal { unscaled: if is_negative { -quotient } else { quotient }, scale })
@@ -192,28 +192,28 @@ impl fmt::Display for Decimal {
 mod tests {
     use super::{Decimal, Rounding};
 
-    fn number(text: &str) -> Decimal {
+    fn parse_decimal(text: &str) -> Decimal {
         Decimal::parse(text).expect("the number should parse")
     }
 
     #[test]
     fn decimals_round_trip_through_text() {
         for text in ["0", "-0.05", "12.50", "99999999999999999999999999999999999999"] {
-            assert_eq!(number(text).to_string(), text);
+            assert_eq!(parse_decimal(text).to_string(), text);
         }
-        assert_eq!(number("1.5e3").to_string(), "1500");
+        assert_eq!(parse_decimal("1.5e3").to_string(), "1500");
         assert_eq!(Decimal::parse("1x"), None);
         assert_eq!(Decimal::parse("999999999999999999999999999999999999999"), None);
     }
 
     #[test]
     fn arithmetic_and_rounding_are_exact() {
-        assert_eq!(number("1.10").add(&number("2.2")), Some(number("3.30")));
-        assert_eq!(number("1").divide(&number("3"), 6), Some(number("0.333333")));
-        assert_eq!(number("-2").divide(&number("3"), 2), Some(number("-0.67")));
-        assert_eq!(number("1").divide(&number("0.0"), 2), None);
-        assert_eq!(number("2.345").with_scale(2, Rounding::HalfUp), Some(number("2.35")));
-        assert_eq!(number("-2.345").with_scale(2, Rounding::Floor), Some(number("-2.35")));
-        assert_eq!(number("123.4").round_to_type(3, 1), None);
+        assert_eq!(parse_decimal("1.10").add(&parse_decimal("2.2")), Some(parse_decimal("3.30")));
+        assert_eq!(parse_decimal("1").divide(&parse_decimal("3"), 6), Some(parse_decimal("0.333333")));
+        assert_eq!(parse_decimal("-2").divide(&parse_decimal("3"), 2), Some(parse_decimal("-0.67")));
+        assert_eq!(parse_decimal("1").divide(&parse_decimal("0.0"), 2), None);
+        assert_eq!(parse_decimal("2.345").with_scale(2, Rounding::HalfUp), Some(parse_decimal("2.35")));
+        assert_eq!(parse_decimal("-2.345").with_scale(2, Rounding::Floor), Some(parse_decimal("-2.35")));
+        assert_eq!(parse_decimal("123.4").round_to_type(3, 1), None);
     }
 }

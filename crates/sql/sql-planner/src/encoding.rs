@@ -12,7 +12,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Encodes bytes as Base64.
-pub(crate) fn base64(bytes: &[u8]) -> String {
+pub(crate) fn encode_base64(bytes: &[u8]) -> String {
     BASE64.encode(bytes)
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn md5(bytes: &[u8]) -> [u8; 16] {
 
 #[cfg(test)]
 mod tests {
-    use super::{base64, decode_hex, encode_hex, md5, read_base64};
+    use super::{decode_hex, encode_base64, encode_hex, md5, read_base64};
 
     #[test]
     fn md5_matches_rfc_1321_test_vectors() {
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn base64_and_hex_encodings_round_trip() {
         for (bytes, text) in [("", ""), ("a", "YQ=="), ("ab", "YWI="), ("abc", "YWJj")] {
-            assert_eq!(base64(bytes.as_bytes()), text);
+            assert_eq!(encode_base64(bytes.as_bytes()), text);
             assert_eq!(read_base64(text).as_deref(), Some(bytes.as_bytes()));
         }
         assert_eq!(decode_hex(&encode_hex(b"az")).as_deref(), Some(&b"az"[..]));

@@ -14,7 +14,7 @@ pub struct SqlError {
     pub is_unsupported: bool,
     /// If the error is about an unknown stream or table, the name that was not found. A topic with that name may still
     /// exist.
-    pub missing_source: Option<String>,
+    pub missing_source_name: Option<String>,
 }
 
 /// The result of an operation that can fail with a statement error.
@@ -27,12 +27,12 @@ pub(crate) fn error_at<T>(at: usize, message: impl Into<String>) -> Result<T> {
 
 impl SqlError {
     pub(crate) fn new(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, is_unsupported: false, missing_source: None }
+        SqlError { message: message.into(), pos, is_unsupported: false, missing_source_name: None }
     }
 
     /// Creates an error for a valid but unimplemented feature.
     pub(crate) fn unsupported(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, is_unsupported: true, missing_source: None }
+        SqlError { message: message.into(), pos, is_unsupported: true, missing_source_name: None }
     }
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.

@@ -6,7 +6,7 @@ use crate::cast::cast;
 use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
 use crate::functions::Function;
-use crate::limits::{EvalBudget, VALUE_BYTES_MAX, size};
+use crate::limits::{EvalBudget, VALUE_BYTES_MAX, value_size_bytes};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 /// The values in scope for an expression: a row's columns, and the parameters of enclosing lambdas.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct EvalScope<'a> {
     pub(crate) row: &'a [Value],
-    pub(crate) locals: &'a [Value],
+    pub(crate) lambda_arguments: &'a [Value],
     pub(crate) budget: &'a EvalBudget,
 }
 
@@ -182,7 +182,7 @@ impl Expr {
     }
 
     /// Returns the value for a row, or `NULL` if it cannot be computed or exceeds the [`EvalBudget`].
-    pub(crate) fn value(&self, row: &[Value]) -> Value {
+    pub(crate) fn eval_or_null(&self, row: &[Value]) -> Value {
         self.eval_within_budget(row).unwrap_or_default()
     }
 
@@ -194,19 +194,19 @@ impl Expr {
 
     fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
         let budget = EvalBudget::default();
-        let value = self.eval(Scope { row, locals: &[], budget: &budget }).into_owned();
+        let value = self.eval(EvalScope { row, lambda_arguments: &[], budget: &budget }).into_owned();
         (!budget.is_exceeded()).then_some(value)
     }
 
     /// Returns whether the expression is true for a row.
     pub(crate) fn is_true(&self, row: &[Value]) -> bool {
-        self.value(row).is_true()
+        self.eval_or_null(row).is_true()
     }
 
     /// Returns the number of operators.
-    pub(crate) fn size(&self) -> usize {
+    pub(crate) fn operator_count(&self) -> usize {
         let mut size = 1;
-        self.for_each_child(&mut |part| size += part.size());
+        self.for_each_child(&mut |part| size += part.operator_count());
         size
     }
 
@@ -238,11 +238,11 @@ impl Expr {
         visit_parts!(&mut self.kind, visit);
     }
 
-    pub(crate) fn eval<'a>(&'a self, scope: Scope<'a>) -> Cow<'a, Value> {
+    pub(crate) fn eval<'a>(&'a self, scope: EvalScope<'a>) -> Cow<'a, Value> {
         Cow::Owned(match &self.kind {
             ExprKind::Literal(value) => return Cow::Borrowed(value),
             ExprKind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
-            ExprKind::Local(at) => return Cow::Borrowed(&scope.locals[*at]),
+            ExprKind::Local(at) => return Cow::Borrowed(&scope.lambda_arguments[*at]),
             ExprKind::Compare(comparison, a, b) => Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope))),
             ExprKind::Distinct(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
             ExprKind::And(a, b) => return eval_and_or(a, b, scope, false),
@@ -285,18 +285,18 @@ impl Expr {
                 Cow::Owned(Value::Struct(fields)) => fields.get(*at).cloned().unwrap_or_default(),
                 _ => Value::Null,
             },
-            _ => scope.budget.create(&self.ty, || self.eval_owned(scope)),
+            _ => scope.budget.create_value(&self.ty, || self.eval_owned(scope)),
         })
     }
 
     /// Evaluates the expression kinds that always create a new value.
-    fn eval_owned(&self, scope: Scope<'_>) -> Value {
+    fn eval_owned(&self, scope: EvalScope<'_>) -> Value {
         match &self.kind {
             ExprKind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
             ExprKind::Cast(a) => match a.eval(scope) {
                 // Charge the budget before casting, because the result can be much larger than the input: a cast can
                 // add fields to every struct in an array.
-                value if scope.budget.try_allocate(size(&value, &self.ty, VALUE_BYTES_MAX)) => {
+                value if scope.budget.try_allocate(value_size_bytes(&value, &self.ty, VALUE_BYTES_MAX)) => {
                     cast(&value, &a.ty, &self.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
@@ -335,7 +335,7 @@ impl Expr {
             },
             ExprKind::Json(a) => {
                 let mut text = String::new();
-                crate::json::write(&a.eval(scope), &a.ty, crate::json::TimeFormat::Text, &mut text);
+                crate::json::write_value(&a.eval(scope), &a.ty, crate::json::TimeFormat::Text, &mut text);
                 text.into()
             }
             ExprKind::HigherOrder(walk, values, lambdas) => {
@@ -346,13 +346,13 @@ impl Expr {
     }
 }
 
-fn eval_all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
+fn eval_all(parts: &[Expr], scope: EvalScope<'_>) -> Vec<Value> {
     parts.iter().map(|part| part.eval(scope).into_owned()).collect()
 }
 
 /// Evaluates `a AND b` or `a OR b` with short-circuiting. `decisive` is the operand value that determines the result by
 /// itself: false for `AND` and true for `OR`.
-fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
+fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: EvalScope<'a>, decisive: bool) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);
     if is_decided(&first) {

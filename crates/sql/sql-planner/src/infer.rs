@@ -1,6 +1,6 @@
 //! Infers the columns of an undeclared topic from sample records.
 
-use crate::ast::Role;
+use crate::ast::DeclaredColumnRole;
 use crate::formats::{Format, KeyOrValue, Layout, NameCase, Registry, SchemaOptions};
 use crate::json::Reader;
 use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source};
@@ -11,7 +11,7 @@ pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 /// Infers a stream definition from a topic's sample records. The columns are the fields of the records' schemas or JSON
 /// objects. If there are no such fields, the whole value becomes one text column.
-pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
+pub(crate) fn infer_source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
     let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
@@ -25,21 +25,21 @@ pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: 
     value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
     let with_schemas =
         |layout: Layout, side: KeyOrValue| layout.with_schemas(registry, side.subject(topic), SchemaOptions::default());
-    let declared = |role: Role| {
+    let declared = |role: DeclaredColumnRole| {
         move |(name, ty): &(String, Type)| DeclaredColumn {
             name: name.clone(),
             data_type: ty.clone(),
             role: role.clone(),
         }
     };
-    let of_key = key.columns.iter().map(declared(Role::Key));
+    let of_key = key.columns.iter().map(declared(DeclaredColumnRole::Key));
     Source {
         name: name.to_owned(),
         is_table: false,
         topic: topic.to_owned(),
         topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
-        columns: of_key.chain(value.columns.iter().map(declared(Role::Value))).collect(),
+        columns: of_key.chain(value.columns.iter().map(declared(DeclaredColumnRole::Value))).collect(),
         key: with_schemas(key, KeyOrValue::Key),
         value: with_schemas(value, KeyOrValue::Value),
         window: None,
@@ -68,8 +68,8 @@ fn value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> Layout 
 
 /// Returns the format and common type of the samples, or `None` unless each refers to a registered schema.
 fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
-    let read: Vec<_> = samples.iter().map(|sample| registry.read(sample)).collect::<Option<_>>()?;
-    let format = read.first()?.0.format();
+    let read: Vec<_> = samples.iter().map(|sample| registry.decode_to_json(sample)).collect::<Option<_>>()?;
+    let format = read.first()?.0.format_name();
     let types = read.iter().map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
     let ty = types.reduce(|all, ty| ty.common_supertype(&all).unwrap_or(all))?;
     // A JSON Schema does not have to list an object's properties. If it lists none, infer the fields from the sample
@@ -130,7 +130,7 @@ fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
     let known = |ty: Type| if ty == Type::Null { Type::String } else { ty };
     if first == b'[' {
         let mut ty = Type::Null;
-        let read = reader.array(|reader| {
+        let read = reader.for_each_element(|reader| {
             let item = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
             ty = ty.common_supertype(&item).unwrap_or(Type::String);
             Ok(())
@@ -138,7 +138,7 @@ fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
         return read.ok().map(|()| Type::array(known(ty)));
     }
     let mut fields: Vec<(String, Type)> = Vec::new();
-    let read = reader.object(|name, reader| {
+    let read = reader.for_each_field(|name, reader| {
         let ty = known(infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?);
         let name = name.to_uppercase();
         if !fields.iter().any(|(known, _)| *known == name) {
@@ -151,23 +151,24 @@ fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
 
 #[cfg(test)]
 mod tests {
-    use super::source;
+    use super::infer_source;
 
     #[test]
     fn columns_are_inferred_from_samples() {
         let value = br#"{"city": "Ulm", "n": 3, "at": {"x": 1.5}, "tags": ["a"], "none": null}"#;
-        let found = source("RIDES", "rides", &[(Some(b"k1"), Some(value)), (Some(b"k2"), Some(br#"{"n": 1}"#))], None);
+        let found =
+            infer_source("RIDES", "rides", &[(Some(b"k1"), Some(value)), (Some(b"k2"), Some(br#"{"n": 1}"#))], None);
         let expected =
             "`KEY` STRING KEY, `CITY` STRING, `N` BIGINT, `AT` STRUCT<`X` DOUBLE>, `TAGS` ARRAY<STRING>, `NONE` STRING";
         let mut columns: Vec<&str> = expected.split(", ").collect();
         columns.sort_unstable();
-        let schema = found.schema();
+        let schema = found.format_columns();
         let mut guessed: Vec<&str> = schema.split(", ").collect();
         guessed.sort_unstable();
         assert_eq!(guessed, columns);
-        assert_eq!(source("L", "l", &[(None, Some(b"a line"))], None).schema(), "`VALUE` STRING");
+        assert_eq!(infer_source("L", "l", &[(None, Some(b"a line"))], None).format_columns(), "`VALUE` STRING");
         assert_eq!(
-            source("L", "l", &[(Some(&[0, 0, 0, 1]), Some(b"[1]"))], None).schema(),
+            infer_source("L", "l", &[(Some(&[0, 0, 0, 1]), Some(b"[1]"))], None).format_columns(),
             "`KEY` INTEGER KEY, `VALUE` STRING"
         );
     }

@@ -1,7 +1,7 @@
 //! JSON reader and writer driven by column types. Values that no column needs are skipped.
 
 use crate::cast::{format_double, format_value};
-use crate::encoding::{base64, read_base64};
+use crate::encoding::{encode_base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads and unescapes a quoted string.
-    pub(crate) fn string(&mut self) -> Result<Cow<'a, str>> {
+    pub(crate) fn read_string(&mut self) -> Result<Cow<'a, str>> {
         if self.peek() != b'"' {
             return Err(InvalidJson);
         }
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `each` with every field name of an object. The callback must consume the value.
-    pub(crate) fn object(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
+    pub(crate) fn for_each_field(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'{') {
             return Err(InvalidJson);
         }
@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         loop {
-            let name = self.string()?;
+            let name = self.read_string()?;
             if !self.eat(b':') {
                 return Err(InvalidJson);
             }
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `each` for every element of an array. The callback must consume the element.
-    pub(crate) fn array(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
+    pub(crate) fn for_each_element(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'[') {
             return Err(InvalidJson);
         }
@@ -154,13 +154,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the next value as type `ty`.
-    pub(crate) fn value(&mut self, ty: &Type) -> Result<Value> {
+    pub(crate) fn read_value(&mut self, ty: &Type) -> Result<Value> {
         let first = self.peek();
         if first == b'n' {
             return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
         }
         Ok(match ty {
-            Type::String if first == b'"' => Value::Text(self.string()?.into()),
+            Type::String if first == b'"' => Value::Text(self.read_string()?.into()),
             Type::String => match self.skip()? {
                 raw if first == b'{' || first == b'[' => Value::text(compact(raw)),
                 raw => Value::text(raw),
@@ -170,27 +170,32 @@ impl<'a> Reader<'a> {
                 "false" => Value::Boolean(false),
                 raw => Value::Boolean(crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
             },
-            Type::Bytes => Value::Bytes(read_base64(&self.string()?).ok_or(InvalidJson)?.into()),
+            Type::Bytes => Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into()),
             Type::Array(ty) => {
                 let mut items = Vec::new();
-                self.array(|reader| {
-                    items.push(reader.value(ty)?);
+                self.for_each_element(|reader| {
+                    items.push(reader.read_value(ty)?);
                     Ok(())
                 })?;
                 Value::Array(items.into())
             }
-            Type::Map(key_of, value_of) if first == b'[' => self.entries(&Type::map_entry(key_of, value_of))?,
+            Type::Map(key_of, value_of) if first == b'[' => {
+                self.read_map_entries(&Type::map_entry(key_of, value_of))?
+            }
             Type::Map(key_of, value_of) => {
                 let mut pairs = Vec::new();
-                self.object(|name, reader| {
-                    pairs.push((crate::cast::read(name, key_of).ok_or(InvalidJson)?, reader.value(value_of)?));
+                self.for_each_field(|name, reader| {
+                    pairs.push((
+                        crate::cast::parse_value(name, key_of).ok_or(InvalidJson)?,
+                        reader.read_value(value_of)?,
+                    ));
                     Ok(())
                 })?;
                 Value::map(pairs)
             }
             Type::Struct(fields) => {
                 let mut values = vec![Value::Null; fields.len()];
-                self.fields(
+                self.read_fields(
                     fields.iter().map(|(name, ty)| (name.as_str(), ty)),
                     |_| true,
                     |at, value| values[at] = value,
@@ -206,9 +211,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a map encoded as an array of objects with `key` and `value`, as Kafka Connect and ksqlDB write it in Avro.
-    fn entries(&mut self, entry: &Type) -> Result<Value> {
+    fn read_map_entries(&mut self, entry: &Type) -> Result<Value> {
         let mut pairs = Vec::new();
-        self.array(|reader| match reader.value(entry)? {
+        self.for_each_element(|reader| match reader.read_value(entry)? {
             Value::Struct(pair) if !pair[0].is_null() => {
                 pairs.push((pair[0].clone(), pair[1].clone()));
                 Ok(())
@@ -219,18 +224,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the object fields selected by `is_needed`, matching names case-insensitively.
-    pub(crate) fn fields<'t>(
+    pub(crate) fn read_fields<'t>(
         &mut self,
         fields: impl Iterator<Item = (&'t str, &'t Type)> + Clone,
         is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Result<()> {
-        self.object(|name, reader| {
+        self.for_each_field(|name, reader| {
             let exact = fields.clone().position(|(known, _)| known == name);
             let at = exact.or_else(|| fields.clone().position(|(known, _)| known.eq_ignore_ascii_case(name)));
             let field = at.filter(|at| is_needed(*at)).and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
             match field {
-                Some((at, ty)) => found(at, reader.value(ty)?),
+                Some((at, ty)) => found(at, reader.read_value(ty)?),
                 None => drop(reader.skip()?),
             }
             Ok(())
@@ -247,7 +252,7 @@ fn parse_number(raw: &str, ty: &Type) -> Option<Value> {
         Type::Timestamp => Value::Timestamp(text.parse().ok()?),
         Type::Double => Value::Double(text.parse().ok()?),
         _ if text.is_empty() || text == "true" || text == "false" => return None,
-        _ => crate::cast::read(text, ty)?,
+        _ => crate::cast::parse_value(text, ty)?,
     })
 }
 
@@ -333,7 +338,7 @@ pub(crate) enum TimeFormat {
 }
 
 /// Writes a value of type `ty` as JSON.
-pub(crate) fn write(value: &Value, ty: &Type, times: TimeFormat, to: &mut String) {
+pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut String) {
     match (value, ty) {
         (Value::Null, _) => to.push_str("null"),
         (Value::Boolean(value), _) => to.push_str(if *value { "true" } else { "false" }),
@@ -346,12 +351,12 @@ pub(crate) fn write(value: &Value, ty: &Type, times: TimeFormat, to: &mut String
         (Value::Double(number), _) => write_string(&format_double(*number), to),
         (Value::Decimal(number), _) => to.push_str(&number.to_string()),
         (Value::Text(text), _) => write_string(text, to),
-        (Value::Bytes(bytes), _) => write_string(&base64(bytes), to),
+        (Value::Bytes(bytes), _) => write_string(&encode_base64(bytes), to),
         (Value::Array(items), Type::Array(ty)) => {
             to.push('[');
             for (at, item) in items.iter().enumerate() {
                 to.push_str(if at > 0 { "," } else { "" });
-                write(item, ty, times, to);
+                write_value(item, ty, times, to);
             }
             to.push(']');
         }
@@ -361,7 +366,7 @@ pub(crate) fn write(value: &Value, ty: &Type, times: TimeFormat, to: &mut String
                 to.push_str(if at > 0 { "," } else { "" });
                 write_string(&format_value(key, key_of), to);
                 to.push(':');
-                write(value, ty, times, to);
+                write_value(value, ty, times, to);
             }
             to.push('}');
         }
@@ -383,21 +388,21 @@ pub(crate) fn write_object<'a>(
         to.push_str(if at > 0 { "," } else { "" });
         write_string(name, to);
         to.push(':');
-        write(value, ty, times, to);
+        write_value(value, ty, times, to);
     }
     to.push('}');
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{InvalidJson, Reader, TimeFormat, compact, write};
+    use super::{InvalidJson, Reader, TimeFormat, compact, write_value};
     use crate::types::Type;
 
     fn read(text: &str, ty: &Type) -> Option<String> {
         let mut reader = Reader::new(text);
-        let value = reader.value(ty).ok().filter(|_| reader.is_at_end())?;
+        let value = reader.read_value(ty).ok().filter(|_| reader.is_at_end())?;
         let mut written = String::new();
-        write(&value, ty, TimeFormat::Numeric, &mut written);
+        write_value(&value, ty, TimeFormat::Numeric, &mut written);
         Some(written)
     }
 

@@ -38,13 +38,13 @@ const SYMBOLS: [&str; 28] = [
 ];
 
 /// Tokenizes `text`. The last token is [`TokenType::End`].
-pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
+pub(crate) fn tokenize(text: &str) -> Result<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut pos = 0;
     loop {
         pos = skip_whitespace(text, pos)?;
         let Some(first) = text[pos..].chars().next() else { break };
-        let (kind, end) = token(text, pos, first)?;
+        let (kind, end) = read_token(text, pos, first)?;
         tokens.push(Token { kind, pos });
         pos = end;
     }
@@ -52,7 +52,7 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
     Ok(tokens)
 }
 
-fn token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
+fn read_token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
         '\'' => read_quoted(text, at, '\'', "string literal").map(|(text, end)| (TokenType::Text(text), end)),
         '`' | '"' => read_quoted(text, at, first, "quoted identifier")
@@ -165,10 +165,10 @@ pub(crate) fn substitute_variables(text: &str, variables: &BTreeMap<String, Stri
 
 #[cfg(test)]
 mod tests {
-    use super::{TokenType, substitute_variables, tokens};
+    use super::{TokenType, substitute_variables, tokenize};
 
     fn token_types(text: &str) -> Vec<TokenType> {
-        tokens(text).expect("tokens").into_iter().map(|token| token.kind).collect()
+        tokenize(text).expect("tokens").into_iter().map(|token| token.kind).collect()
     }
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
             [TokenType::Text("it's".into()), TokenType::QuotedIdentifier("a b".into()), TokenType::End]
         );
         assert_eq!(token_types("a->b"), [word("A"), TokenType::Symbol("->"), word("B"), TokenType::End]);
-        assert!(tokens("'open").is_err());
+        assert!(tokenize("'open").is_err());
     }
 
     #[test]

@@ -48,10 +48,10 @@ mod value;
 pub use ast::QueryControl;
 pub use error::FormatError;
 pub use error::{ErrorWithSource, SqlError};
-pub use formats::{Format, SchemaToRegister, Schemas, TestRegistry};
+pub use formats::{Format, SchemaLookup, SchemaToRegister, TestRegistry};
 pub use infer::Sample;
 pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcome, is_change, split_statements};
-pub use planner::local::{Event, Local};
+pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
 pub use pushdown::ReadFilter;
 pub use source::{Source, TopicSettings, Windowing};
@@ -63,7 +63,7 @@ pub use value::{Row, Value};
 #[must_use]
 pub fn to_json(value: &Value, ty: &Type) -> String {
     let mut text = String::new();
-    json::write(value, ty, json::TimeFormat::Numeric, &mut text);
+    json::write_value(value, ty, json::TimeFormat::Numeric, &mut text);
     text
 }
 
@@ -71,7 +71,7 @@ pub fn to_json(value: &Value, ty: &Type) -> String {
 #[must_use]
 pub fn to_readable_json(value: &Value, ty: &Type) -> String {
     let mut text = String::new();
-    json::write(value, ty, json::TimeFormat::Text, &mut text);
+    json::write_value(value, ty, json::TimeFormat::Text, &mut text);
     text
 }
 
@@ -84,5 +84,5 @@ pub fn to_text(value: &Value, ty: &Type) -> String {
 /// Parses JSON into a value of type `ty`.
 #[must_use]
 pub fn from_json(json: &str, ty: &Type) -> Option<Value> {
-    json::Reader::new(json).value(ty).ok()
+    json::Reader::new(json).read_value(ty).ok()
 }

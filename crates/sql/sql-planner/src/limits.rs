@@ -51,32 +51,32 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
 #[derive(Default)]
 pub(crate) struct EvalBudget {
     memory: Cell<usize>,
-    work: Cell<u64>,
+    work_bytes: Cell<u64>,
 }
 
 impl EvalBudget {
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.work.get() > MAX_WORK_BYTES
+        self.work_bytes.get() > MAX_WORK_BYTES
     }
 
     /// Returns whether a value of size `bytes` fits in the evaluation's budget. If the value does not fit, the budget
     /// is marked as exceeded, so all later allocations fail too.
     pub(crate) fn try_allocate(&self, bytes: usize) -> bool {
         if self.memory.get().saturating_add(bytes) > VALUE_BYTES_MAX {
-            self.work.set(u64::MAX);
+            self.work_bytes.set(u64::MAX);
         }
         !self.is_exceeded()
     }
 
     /// Calls `create` to build a value of type `ty` and counts the value's size against the budget. Returns `NULL` if
     /// the budget is exceeded.
-    pub(crate) fn create(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
+    pub(crate) fn create_value(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
         if self.is_exceeded() {
             return Value::Null;
         }
         let value = self.with_scoped_memory(create);
-        let size = size(&value, ty, VALUE_BYTES_MAX);
-        self.work.set(self.work.get().saturating_add(size as u64 + WORK_PER_VALUE));
+        let size = value_size_bytes(&value, ty, VALUE_BYTES_MAX);
+        self.work_bytes.set(self.work_bytes.get().saturating_add(size as u64 + WORK_PER_VALUE));
         if !self.try_allocate(size) {
             return Value::Null;
         }
@@ -95,10 +95,10 @@ impl EvalBudget {
 
 /// Returns the size in bytes of `value`, which has type `ty`. A shared element is counted every time it appears, and
 /// field names are counted once per struct value. Counting stops as soon as the total exceeds `limit`.
-pub(crate) fn size(value: &Value, ty: &Type, limit: usize) -> usize {
+pub(crate) fn value_size_bytes(value: &Value, ty: &Type, limit: usize) -> usize {
     let mut total = 0;
     let mut add = |bytes: usize, part: &Value, ty: &Type| {
-        total += size_of::<Value>() + bytes + size(part, ty, limit.saturating_sub(total));
+        total += size_of::<Value>() + bytes + value_size_bytes(part, ty, limit.saturating_sub(total));
         total <= limit
     };
     let _is_complete = match (value, ty) {

@@ -1,8 +1,10 @@
 //! SQL parser: shared helpers, and all statements except queries and expressions.
 
-use crate::ast::{Assert, ColumnDefinition, Create, QueryControl, Role, Select, Statement, WithOption};
+use crate::ast::{
+    Assert, ColumnDefinition, CreateHeader, DeclaredColumnRole, QueryControl, Select, Statement, WithOption,
+};
 use crate::error::{Result, SqlError, error_at};
-use crate::lexer::{Token, TokenType, tokens};
+use crate::lexer::{Token, TokenType, tokenize};
 use crate::names::{Name, TypeName};
 use std::time::Duration;
 
@@ -75,7 +77,7 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub(crate) fn new(text: &str) -> Result<Parser> {
-        Ok(Parser { tokens: tokens(text)?, next: 0, depth: 0, height: 0, ctes: Vec::new(), queries: 0 })
+        Ok(Parser { tokens: tokenize(text)?, next: 0, depth: 0, height: 0, ctes: Vec::new(), queries: 0 })
     }
 
     /// Enters a recursive construct and checks the depth limit. The caller decrements `depth` on leaving it.
@@ -149,7 +151,7 @@ impl Parser {
     }
 
     /// Returns a syntax error for the current token. `expected` describes what the parser expected to find instead.
-    pub(crate) fn expected<T>(&self, expected: &str) -> Result<T> {
+    pub(crate) fn expected_token_error<T>(&self, expected: &str) -> Result<T> {
         let found = match self.peek() {
             TokenType::Word(word) => word.clone(),
             TokenType::QuotedIdentifier(name) => format!("`{name}`"),
@@ -162,11 +164,11 @@ impl Parser {
     }
 
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
-        if self.eat_word(word) { Ok(()) } else { self.expected(word) }
+        if self.eat_word(word) { Ok(()) } else { self.expected_token_error(word) }
     }
 
     pub(crate) fn expect_symbol(&mut self, symbol: &str) -> Result<()> {
-        if self.eat_symbol(symbol) { Ok(()) } else { self.expected(symbol) }
+        if self.eat_symbol(symbol) { Ok(()) } else { self.expected_token_error(symbol) }
     }
 
     pub(crate) fn is_name(&self) -> bool {
@@ -177,14 +179,14 @@ impl Parser {
         }
     }
 
-    pub(crate) fn name(&mut self, expected: &str) -> Result<Name> {
+    pub(crate) fn parse_name(&mut self, expected: &str) -> Result<Name> {
         let position = self.token_pos();
         if !self.is_name() {
             return match self.peek() {
                 TokenType::Word(word) => {
                     error_at(position, format!("{word} is a keyword; write `{word}` to use it as a name"))
                 }
-                _ => self.expected(expected),
+                _ => self.expected_token_error(expected),
             };
         }
         match self.advance() {
@@ -200,7 +202,7 @@ impl Parser {
                 self.advance();
                 Ok(text)
             }
-            _ => self.expected(&format!("{expected} in 'quotes'")),
+            _ => self.expected_token_error(&format!("{expected} in 'quotes'")),
         }
     }
 
@@ -211,18 +213,20 @@ impl Parser {
                 self.advance();
                 Ok(number)
             }
-            _ => self.expected("an integer"),
+            _ => self.expected_token_error("an integer"),
         }
     }
 
     /// Parses a duration such as `10 SECONDS`.
-    pub(crate) fn duration(&mut self) -> Result<Duration> {
+    pub(crate) fn parse_duration(&mut self) -> Result<Duration> {
         let (at, count) = (self.token_pos(), self.expect_integer()?);
         let unit = match self.peek() {
             TokenType::Word(unit) => time_unit_ms(unit),
             _ => None,
         };
-        let Some(unit) = unit else { return self.expected("a time unit such as SECONDS, MINUTES, HOURS or DAYS") };
+        let Some(unit) = unit else {
+            return self.expected_token_error("a time unit such as SECONDS, MINUTES, HOURS or DAYS");
+        };
         self.advance();
         match count.checked_mul(unit) {
             Some(millis) if millis < i64::MAX as u64 => Ok(Duration::from_millis(millis)),
@@ -247,13 +251,13 @@ impl Parser {
     }
 
     /// Parses the next statement. Returns `None` at the end of the input.
-    pub(crate) fn statement(&mut self) -> Result<Option<Statement>> {
+    pub(crate) fn parse_next_statement(&mut self) -> Result<Option<Statement>> {
         if self.is_at_end() {
             return Ok(None);
         }
         let statement = self.parse_statement()?;
         if !self.eat_symbol(";") && *self.peek() != TokenType::End {
-            return self.expected("`;` or the end of the statement");
+            return self.expected_token_error("`;` or the end of the statement");
         }
         Ok(Some(statement))
     }
@@ -266,9 +270,9 @@ impl Parser {
 
     fn parse_statement(&mut self) -> Result<Statement> {
         let position = self.token_pos();
-        let TokenType::Word(first) = self.peek().clone() else { return self.expected("a statement") };
+        let TokenType::Word(first) = self.peek().clone() else { return self.expected_token_error("a statement") };
         match first.as_str() {
-            "SELECT" | "WITH" => return Ok(Statement::Select(Box::new(self.query()?))),
+            "SELECT" | "WITH" => return Ok(Statement::Select(Box::new(self.parse_query()?))),
             "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE" | "SHOW" | "LIST"
             | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE" | "PAUSE" | "RESUME" => {}
             _ => {
@@ -280,10 +284,10 @@ impl Parser {
         }
         self.advance();
         match first.as_str() {
-            "CREATE" => self.create(),
+            "CREATE" => self.parse_create(),
             "INSERT" => self.parse_insert(),
-            "DROP" => self.drop(),
-            "ALTER" => self.alter(),
+            "DROP" => self.parse_drop(),
+            "ALTER" => self.parse_alter(),
             "SET" => {
                 let name = self.expect_string("a setting name")?;
                 self.expect_symbol("=")?;
@@ -291,11 +295,11 @@ impl Parser {
             }
             "UNSET" => Ok(Statement::Unset(self.expect_string("a setting name")?)),
             "DEFINE" => {
-                let name = self.name("a variable name")?.text;
+                let name = self.parse_name("a variable name")?.text;
                 self.expect_symbol("=")?;
                 Ok(Statement::Define(name, self.expect_string("a setting value")?))
             }
-            "UNDEFINE" => Ok(Statement::Undefine(self.name("a variable name")?.text)),
+            "UNDEFINE" => Ok(Statement::Undefine(self.parse_name("a variable name")?.text)),
             "SHOW" | "LIST" => {
                 let position = self.token_pos();
                 let TokenType::Word(text) = self.advance() else {
@@ -306,11 +310,11 @@ impl Parser {
             }
             "DESCRIBE" => {
                 let is_function = self.eat_word("FUNCTION");
-                let name = self.name("a stream or table name")?;
+                let name = self.parse_name("a stream or table name")?;
                 self.eat_word("EXTENDED");
                 Ok(Statement::Describe { name, is_function })
             }
-            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.name("a query ID")?)),
+            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.parse_name("a query ID")?)),
             "EXPLAIN" => {
                 self.enter_nested()?;
                 Ok(Statement::Explain(Box::new(self.parse_statement()?)))
@@ -324,7 +328,8 @@ impl Parser {
     }
 
     fn parse_query_control(&mut self, action: QueryControl) -> Result<Statement> {
-        let query = if self.eat_word("ALL") { None } else { Some(self.name("a query ID (see SHOW QUERIES) or ALL")?) };
+        let query =
+            if self.eat_word("ALL") { None } else { Some(self.parse_name("a query ID (see SHOW QUERIES) or ALL")?) };
         Ok(Statement::QueryControl(action, query))
     }
 
@@ -335,29 +340,29 @@ impl Parser {
                 self.advance();
                 Name { text, position }
             }
-            _ => self.name("a topic name")?,
+            _ => self.parse_name("a topic name")?,
         };
         let from_beginning = self.eat_words(&["FROM", "BEGINNING"]);
         let limit = if self.eat_word("LIMIT") { Some(self.expect_integer()? as usize) } else { None };
         Ok(Statement::Print { topic, from_beginning, limit })
     }
 
-    fn create(&mut self) -> Result<Statement> {
+    fn parse_create(&mut self) -> Result<Statement> {
         let or_replace = self.eat_words(&["OR", "REPLACE"]);
         if self.eat_word("TYPE") {
             let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
-            let name = self.name("a type name")?;
+            let name = self.parse_name("a type name")?;
             self.expect_word("AS")?;
             return Ok(Statement::CreateType { name, if_not_exists, ty: self.type_name()? });
         }
         let read_only = self.eat_word("SOURCE");
         let is_table = self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
-        let name = self.name("a name")?;
+        let name = self.parse_name("a name")?;
         let has_columns = self.is_symbol("(");
-        let columns = if has_columns { self.parenthesized_list(Parser::column)? } else { Vec::new() };
-        let settings = self.settings()?;
-        let create = Create { name, is_table, or_replace, if_not_exists, read_only, settings };
+        let columns = if has_columns { self.parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
+        let settings = self.parse_with_options()?;
+        let create = CreateHeader { name, is_table, or_replace, if_not_exists, read_only, settings };
         if self.eat_word("AS") {
             if has_columns {
                 return error_at(
@@ -371,7 +376,7 @@ impl Parser {
                     "a query cannot write to a SOURCE, which is read-only; remove SOURCE",
                 );
             }
-            return Ok(Statement::CreateAs(create, Box::new(self.query()?)));
+            return Ok(Statement::CreateAs(create, Box::new(self.parse_query()?)));
         }
         Ok(Statement::CreateSource(create, columns))
     }
@@ -381,42 +386,42 @@ impl Parser {
         match () {
             () if self.eat_word("TABLE") => Ok(true),
             () if self.eat_word("STREAM") => Ok(false),
-            () => self.expected("STREAM or TABLE"),
+            () => self.expected_token_error("STREAM or TABLE"),
         }
     }
 
     /// Parses an optional `WITH (name = value, ..)` clause.
-    fn settings(&mut self) -> Result<Vec<WithOption>> {
+    fn parse_with_options(&mut self) -> Result<Vec<WithOption>> {
         if !self.eat_word("WITH") {
             return Ok(Vec::new());
         }
         self.parenthesized_list(|parser| {
-            let name = parser.name("an option name")?;
+            let name = parser.parse_name("an option name")?;
             parser.expect_symbol("=")?;
             let sign = if parser.eat_symbol("-") { "-" } else { "" };
             let value = match parser.peek().clone() {
                 TokenType::Word(text) | TokenType::QuotedIdentifier(text) | TokenType::Text(text) => text,
                 TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => format!("{sign}{text}"),
-                _ => return parser.expected("an option value"),
+                _ => return parser.expected_token_error("an option value"),
             };
             parser.advance();
             Ok(WithOption { name, value })
         })
     }
 
-    fn column(&mut self) -> Result<ColumnDefinition> {
-        let (name, ty) = (self.name("a column name")?, self.type_name()?);
+    fn parse_column_definition(&mut self) -> Result<ColumnDefinition> {
+        let (name, ty) = (self.parse_name("a column name")?, self.type_name()?);
         let role = match () {
-            () if self.eat_words(&["PRIMARY", "KEY"]) => Role::PrimaryKey,
-            () if self.eat_word("KEY") => Role::Key,
-            () if self.eat_word("HEADERS") => Role::Headers,
+            () if self.eat_words(&["PRIMARY", "KEY"]) => DeclaredColumnRole::PrimaryKey,
+            () if self.eat_word("KEY") => DeclaredColumnRole::Key,
+            () if self.eat_word("HEADERS") => DeclaredColumnRole::Headers,
             () if self.eat_word("HEADER") => {
                 self.expect_symbol("(")?;
                 let header = self.expect_string("a header name")?;
                 self.expect_symbol(")")?;
-                Role::Header(header)
+                DeclaredColumnRole::Header(header)
             }
-            () => Role::Value,
+            () => DeclaredColumnRole::Value,
         };
         Ok(ColumnDefinition { name, ty, role })
     }
@@ -429,7 +434,7 @@ impl Parser {
     }
 
     fn named_type(&mut self) -> Result<TypeName> {
-        let name = self.name("a type")?;
+        let name = self.parse_name("a type")?;
         match name.text.as_str() {
             "DECIMAL" | "NUMERIC" if self.is_symbol("(") => {
                 let digits = self.parenthesized_list(Parser::expect_integer)?;
@@ -464,7 +469,7 @@ impl Parser {
                     if !fields.is_empty() {
                         self.expect_symbol(",")?;
                     }
-                    fields.push((self.name("a field name")?.text, self.type_name()?));
+                    fields.push((self.parse_name("a field name")?.text, self.type_name()?));
                 }
                 Ok(TypeName::Struct(fields))
             }
@@ -484,72 +489,73 @@ impl Parser {
 
     fn parse_insert(&mut self) -> Result<Statement> {
         self.expect_word("INTO")?;
-        let name = self.name("a stream or table name")?;
+        let name = self.parse_name("a stream or table name")?;
         if self.is_word("WITH") {
-            self.settings()?;
+            self.parse_with_options()?;
         }
         if self.is_word("SELECT") {
-            return Ok(Statement::InsertSelect(name, Box::new(self.query()?)));
+            return Ok(Statement::InsertSelect(name, Box::new(self.parse_query()?)));
         }
         let columns = if self.is_symbol("(") {
-            self.parenthesized_list(|parser| parser.name("a column name"))?
+            self.parenthesized_list(|parser| parser.parse_name("a column name"))?
         } else {
             Vec::new()
         };
         self.expect_word("VALUES")?;
-        Ok(Statement::InsertValues { name, columns, values: self.parenthesized_list(Parser::expression)? })
+        Ok(Statement::InsertValues { name, columns, values: self.parenthesized_list(Parser::parse_expression)? })
     }
 
-    fn drop(&mut self) -> Result<Statement> {
+    fn parse_drop(&mut self) -> Result<Statement> {
         if self.eat_word("TYPE") {
             let if_exists = self.eat_words(&["IF", "EXISTS"]);
-            return Ok(Statement::DropType { name: self.name("a type name")?, if_exists });
+            return Ok(Statement::DropType { name: self.parse_name("a type name")?, if_exists });
         }
         let is_table = self.parse_is_table()?;
         let if_exists = self.eat_words(&["IF", "EXISTS"]);
-        let name = self.name("a name")?;
+        let name = self.parse_name("a name")?;
         Ok(Statement::Drop { name, is_table, if_exists, delete_topic: self.eat_words(&["DELETE", "TOPIC"]) })
     }
 
-    fn alter(&mut self) -> Result<Statement> {
+    fn parse_alter(&mut self) -> Result<Statement> {
         let is_table = self.parse_is_table()?;
-        let name = self.name("a name")?;
+        let name = self.parse_name("a name")?;
         let mut columns = Vec::new();
         while columns.is_empty() || self.eat_symbol(",") {
             self.expect_word("ADD")?;
             self.eat_word("COLUMN");
-            columns.push(self.column()?);
+            columns.push(self.parse_column_definition()?);
         }
         Ok(Statement::Alter { name, is_table, columns })
     }
 
     fn parse_assert(&mut self) -> Result<Statement> {
-        let names = |parser: &mut Parser| parser.parenthesized_list(|parser| parser.name("a column name"));
+        let names = |parser: &mut Parser| parser.parenthesized_list(|parser| parser.parse_name("a column name"));
         if self.eat_words(&["NULL", "VALUES"]) {
-            let (name, columns) = (self.name("a name")?, names(self)?);
+            let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("KEY")?;
-            let values = self.parenthesized_list(Parser::expression)?;
+            let values = self.parenthesized_list(Parser::parse_expression)?;
             return Ok(Statement::Assert(Assert::Values { name, columns, values }));
         }
         if self.eat_word("VALUES") {
-            let (name, columns) = (self.name("a name")?, names(self)?);
+            let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("VALUES")?;
-            let values = self.parenthesized_list(Parser::expression)?;
+            let values = self.parenthesized_list(Parser::parse_expression)?;
             return Ok(Statement::Assert(Assert::Values { name, columns, values }));
         }
         self.eat_words(&["NOT", "EXISTS"]);
         if self.eat_word("TOPIC") {
-            let name = self.name("a topic name")?;
-            self.settings()?;
+            let name = self.parse_name("a topic name")?;
+            self.parse_with_options()?;
             if self.eat_word("TIMEOUT") {
-                self.duration()?;
+                self.parse_duration()?;
             }
             return Ok(Statement::Assert(Assert::Topic { name }));
         }
         let is_table = self.parse_is_table()?;
-        let name = self.name("a name")?;
-        let columns = if self.is_symbol("(") { self.parenthesized_list(Parser::column)? } else { Vec::new() };
-        Ok(Statement::Assert(Assert::Source { name, is_table, columns, settings: self.settings()? }))
+        let name = self.parse_name("a name")?;
+        let columns =
+            if self.is_symbol("(") { self.parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
+        Ok(Statement::Assert(Assert::Source { name, is_table, columns, settings: self.parse_with_options()? }))
     }
 }
 

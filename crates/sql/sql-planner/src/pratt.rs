@@ -15,7 +15,7 @@ const PREC_AND: u8 = 2;
 const PREC_NOT: u8 = 3;
 const PREC_COMPARE: u8 = 4;
 const PREC_CONCAT: u8 = 5;
-const ADD: u8 = 6;
+const PREC_ADD: u8 = 6;
 const PREC_MULTIPLY: u8 = 7;
 const PREC_SIGN: u8 = 8;
 
@@ -34,8 +34,8 @@ fn binary_operator(token: &lexer::TokenType) -> Option<(BinaryOp, u8)> {
             ">" => (BinaryOp::Greater, PREC_COMPARE),
             ">=" => (BinaryOp::GreaterOrEqual, PREC_COMPARE),
             "||" => (BinaryOp::Concat, PREC_CONCAT),
-            "+" => (BinaryOp::Add, ADD),
-            "-" => (BinaryOp::Subtract, ADD),
+            "+" => (BinaryOp::Add, PREC_ADD),
+            "-" => (BinaryOp::Subtract, PREC_ADD),
             "*" => (BinaryOp::Multiply, PREC_MULTIPLY),
             "/" => (BinaryOp::Divide, PREC_MULTIPLY),
             "%" => (BinaryOp::Remainder, PREC_MULTIPLY),
@@ -47,7 +47,7 @@ fn binary_operator(token: &lexer::TokenType) -> Option<(BinaryOp, u8)> {
 
 impl Parser {
     /// Parses an expression.
-    pub(crate) fn expression(&mut self) -> Result<Expression> {
+    pub(crate) fn parse_expression(&mut self) -> Result<Expression> {
         self.parse_with_precedence(0)
     }
 
@@ -55,11 +55,11 @@ impl Parser {
     fn parse_with_precedence(&mut self, min_precedence: u8) -> Result<Expression> {
         self.enter_nested()?;
         let outer = std::mem::take(&mut self.height);
-        let mut left = self.prefix()?;
+        let mut left = self.parse_prefix()?;
         loop {
             self.increment_height()?;
             if min_precedence < PREC_COMPARE
-                && let Some(test) = self.test(&left)?
+                && let Some(test) = self.parse_predicate(&left)?
             {
                 left = test;
                 continue;
@@ -120,7 +120,7 @@ impl Parser {
         Ok(balanced_tree(operator, all))
     }
 
-    fn prefix(&mut self) -> Result<Expression> {
+    fn parse_prefix(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
         if self.eat_word("NOT") {
             return Ok(Expression { pos, kind: ExpressionKind::Not(Box::new(self.parse_with_precedence(PREC_NOT)?)) });
@@ -130,7 +130,7 @@ impl Parser {
                 self.peek()
             {
                 let kind = self.parse_number("-")?;
-                return self.suffix(Expression { pos, kind });
+                return self.parse_postfix(Expression { pos, kind });
             }
             return Ok(Expression {
                 pos,
@@ -141,11 +141,11 @@ impl Parser {
             return self.parse_with_precedence(PREC_SIGN);
         }
         let value = self.parse_primary()?;
-        self.suffix(value)
+        self.parse_postfix(value)
     }
 
     /// Parses a `BETWEEN`, `IN`, `LIKE` or `IS` predicate, if one follows.
-    fn test(&mut self, left: &Expression) -> Result<Option<Expression>> {
+    fn parse_predicate(&mut self, left: &Expression) -> Result<Option<Expression>> {
         let pos = self.token_pos();
         let value = || Box::new(left.clone());
         if self.eat_word("IS") {
@@ -157,7 +157,7 @@ impl Parser {
                 let operator = if is_not { BinaryOp::NotDistinct } else { BinaryOp::Distinct };
                 return Ok(Some(Expression { pos, kind: ExpressionKind::Binary(operator, value(), other) }));
             } else {
-                return self.expected("NULL or DISTINCT FROM");
+                return self.expected_token_error("NULL or DISTINCT FROM");
             };
             return Ok(Some(negate_if(Expression { pos, kind }, is_not)));
         }
@@ -172,7 +172,7 @@ impl Parser {
         } else if self.eat_word("IN") {
             let list = match self.parse_subquery()? {
                 Some(query) => vec![query],
-                None => self.parenthesized_list(Parser::expression)?,
+                None => self.parenthesized_list(Parser::parse_expression)?,
             };
             if list.is_empty() {
                 return error_at(pos, "IN requires at least one value, as in IN (1, 2)");
@@ -202,17 +202,17 @@ impl Parser {
     }
 
     /// Parses indexing, field access and `::type` casts after a value.
-    fn suffix(&mut self, mut value: Expression) -> Result<Expression> {
+    fn parse_postfix(&mut self, mut value: Expression) -> Result<Expression> {
         loop {
             let pos = self.token_pos();
             self.increment_height()?;
             let kind = if self.eat_symbol("[") {
-                let index = self.expression()?;
+                let index = self.parse_expression()?;
                 self.expect_symbol("]")?;
                 ExpressionKind::Index(Box::new(value), Box::new(index))
             } else if self.is_symbol("->") && *self.peek_nth(1) != lexer::TokenType::Symbol("*") {
                 self.advance();
-                ExpressionKind::Field(Box::new(value), self.field()?)
+                ExpressionKind::Field(Box::new(value), self.parse_field_name()?)
             } else if self.eat_symbol("::") {
                 ExpressionKind::Cast(Box::new(value), self.type_name()?)
             } else {
@@ -231,19 +231,19 @@ impl Parser {
             return Ok(None);
         }
         self.advance();
-        let query = self.query()?;
+        let query = self.parse_query()?;
         self.expect_symbol(")")?;
         Ok(Some(Expression { pos, kind: ExpressionKind::Query(Box::new(query)) }))
     }
 
     /// Parses a field name, which may be a keyword.
-    fn field(&mut self) -> Result<String> {
+    fn parse_field_name(&mut self) -> Result<String> {
         match self.peek().clone() {
             lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name) => {
                 self.advance();
                 Ok(name)
             }
-            _ => self.expected("a field name"),
+            _ => self.expected_token_error("a field name"),
         }
     }
 
@@ -259,12 +259,12 @@ impl Parser {
             }
             lexer::TokenType::Symbol("(") => match self.parse_lambda_params() {
                 None if ["SELECT", "WITH"].iter().any(|word| self.is_nth_word(1, word)) => {
-                    return self.parse_subquery()?.map_or_else(|| self.expected("a value"), Ok);
+                    return self.parse_subquery()?.map_or_else(|| self.expected_token_error("a value"), Ok);
                 }
-                Some(names) => ExpressionKind::Lambda { names, body: Box::new(self.expression()?) },
+                Some(names) => ExpressionKind::Lambda { names, body: Box::new(self.parse_expression()?) },
                 None => {
                     self.advance();
-                    let inner = self.expression()?;
+                    let inner = self.parse_expression()?;
                     self.expect_symbol(")")?;
                     return Ok(inner);
                 }
@@ -274,7 +274,7 @@ impl Parser {
                 None => self.parse_identifier_expr()?,
             },
             lexer::TokenType::QuotedIdentifier(_) => self.parse_identifier_expr()?,
-            _ => return self.expected("a value"),
+            _ => return self.expected_token_error("a value"),
         };
         Ok(Expression { pos, kind })
     }
@@ -314,7 +314,7 @@ impl Parser {
             "CAST" => {
                 self.advance();
                 self.expect_symbol("(")?;
-                let value = Box::new(self.expression()?);
+                let value = Box::new(self.parse_expression()?);
                 self.expect_word("AS")?;
                 let to = self.type_name()?;
                 self.expect_symbol(")")?;
@@ -328,24 +328,24 @@ impl Parser {
                     if !items.is_empty() {
                         self.expect_symbol(",")?;
                     }
-                    items.push(self.expression()?);
+                    items.push(self.parse_expression()?);
                 }
                 ExpressionKind::Array(items)
             }
             "MAP" if opens("(") => {
                 self.advance();
                 ExpressionKind::Map(self.parenthesized_list(|parser| {
-                    let key = parser.expression()?;
+                    let key = parser.parse_expression()?;
                     parser.expect_symbol(":=")?;
-                    Ok((key, parser.expression()?))
+                    Ok((key, parser.parse_expression()?))
                 })?)
             }
             "STRUCT" if opens("(") => {
                 self.advance();
                 ExpressionKind::Struct(self.parenthesized_list(|parser| {
-                    let name = parser.field()?;
+                    let name = parser.parse_field_name()?;
                     parser.expect_symbol(":=")?;
-                    Ok((name, parser.expression()?))
+                    Ok((name, parser.parse_expression()?))
                 })?)
             }
             _ => return Ok(None),
@@ -353,34 +353,34 @@ impl Parser {
     }
 
     fn parse_case(&mut self) -> Result<ExpressionKind> {
-        let operand = if self.is_word("WHEN") { None } else { Some(Box::new(self.expression()?)) };
-        let mut whens = Vec::new();
+        let operand = if self.is_word("WHEN") { None } else { Some(Box::new(self.parse_expression()?)) };
+        let mut when_clauses = Vec::new();
         while self.eat_word("WHEN") {
-            let when = self.expression()?;
+            let when = self.parse_expression()?;
             self.expect_word("THEN")?;
-            whens.push((when, self.expression()?));
+            when_clauses.push((when, self.parse_expression()?));
         }
-        if whens.is_empty() {
-            return self.expected("WHEN");
+        if when_clauses.is_empty() {
+            return self.expected_token_error("WHEN");
         }
-        let else_result = if self.eat_word("ELSE") { Some(Box::new(self.expression()?)) } else { None };
+        let else_result = if self.eat_word("ELSE") { Some(Box::new(self.parse_expression()?)) } else { None };
         self.expect_word("END")?;
-        Ok(ExpressionKind::Case { operand, whens, else_result })
+        Ok(ExpressionKind::Case { operand, when_clauses, else_result })
     }
 
     /// Parses a column reference, a function call or a single-parameter lambda.
     fn parse_identifier_expr(&mut self) -> Result<ExpressionKind> {
         if *self.peek_nth(1) == lexer::TokenType::Symbol("(") {
-            let name = self.field()?;
+            let name = self.parse_field_name()?;
             return self.parse_call(name);
         }
-        let name = self.name("a value")?.text;
+        let name = self.parse_name("a value")?.text;
         if self.eat_symbol("=>") {
-            return Ok(ExpressionKind::Lambda { names: vec![name], body: Box::new(self.expression()?) });
+            return Ok(ExpressionKind::Lambda { names: vec![name], body: Box::new(self.parse_expression()?) });
         }
         if self.is_symbol(".") {
             self.advance();
-            return Ok(ExpressionKind::Column { table: Some(name), name: self.field()? });
+            return Ok(ExpressionKind::Column { table: Some(name), name: self.parse_field_name()? });
         }
         Ok(ExpressionKind::Column { table: None, name })
     }
@@ -388,15 +388,15 @@ impl Parser {
     fn parse_call(&mut self, name: String) -> Result<ExpressionKind> {
         if *self.peek_nth(1) == lexer::TokenType::Symbol("*") && *self.peek_nth(2) == lexer::TokenType::Symbol(")") {
             (0..3).for_each(|_| drop(self.advance()));
-            return Ok(ExpressionKind::Call { name, arguments: Vec::new(), star: true });
+            return Ok(ExpressionKind::Call { name, arguments: Vec::new(), has_star_argument: true });
         }
         let mut is_distinct = false;
         let arguments = self.parenthesized_list(|parser| {
             is_distinct |= parser.eat_word("DISTINCT");
-            parser.expression()
+            parser.parse_expression()
         })?;
         let name = if is_distinct { format!("{name}_DISTINCT") } else { name };
-        Ok(ExpressionKind::Call { name, arguments, star: false })
+        Ok(ExpressionKind::Call { name, arguments, has_star_argument: false })
     }
 
     fn parse_number(&mut self, sign: &str) -> Result<ExpressionKind> {
@@ -419,7 +419,7 @@ impl Parser {
                 Ok(number) if number.is_finite() => ExpressionKind::Double(number),
                 _ => return error_at(at, "this number is too large for a DOUBLE"),
             },
-            _ => return self.expected("a number"),
+            _ => return self.expected_token_error("a number"),
         })
     }
 
@@ -442,7 +442,7 @@ impl Parser {
                 break;
             }
         }
-        if has_comma { self.parenthesized_list(Parser::expression).map(Some) } else { Ok(None) }
+        if has_comma { self.parenthesized_list(Parser::parse_expression).map(Some) } else { Ok(None) }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::planner::plan::Plan;
 use crate::planner::query::TransientQuery;
 use crate::planner::reader::split_window;
-use crate::planner::relation::Node;
+use crate::planner::relation::RelationNode;
 use crate::source::Source;
 use crate::types::Type;
 use crate::value::Value;
@@ -70,8 +70,9 @@ impl TransientQuery {
     #[must_use]
     pub fn read_filters(&self) -> Vec<ReadFilter> {
         let relation = &self.plan.relation;
-        let windows = if let Node::LatestWindows(windows) = &relation.node { &windows.node } else { &relation.node };
-        let Node::Source(source, _) = windows else {
+        let windows =
+            if let RelationNode::LatestWindows(windows) = &relation.node { &windows.node } else { &relation.node };
+        let RelationNode::Source(source, _) = windows else {
             return relation.sources().iter().map(ReadFilter::unfiltered).collect();
         };
         let mut needed = ReadFilter::unfiltered(source);
@@ -85,7 +86,7 @@ impl TransientQuery {
                 needed.apply_bound(column - declared_count, comparison, value);
             }
         }
-        needed.keys = keys(source, &tests);
+        needed.keys = allowed_keys(source, &tests);
         vec![needed]
     }
 }
@@ -94,11 +95,11 @@ impl Plan {
     /// Returns the key to look up if the plan reads a single table and its conditions specify one value for every key
     /// column, so that at most one row can match.
     pub(crate) fn point_lookup_key(&self) -> Option<Vec<u8>> {
-        let Node::Source(source, _) = &self.relation.node else { return None };
+        let RelationNode::Source(source, _) = &self.relation.node else { return None };
         let mut tests = Vec::new();
         collect_conjuncts(self.filter.as_ref()?, &mut tests);
         let is_by_key = source.is_table && source.window.is_none() && self.group.is_none();
-        keys(source, &tests).filter(|keys| is_by_key && keys.len() == 1)?.pop()
+        allowed_keys(source, &tests).filter(|keys| is_by_key && keys.len() == 1)?.pop()
     }
 }
 
@@ -114,12 +115,12 @@ fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
 }
 
 /// Returns the serialized keys that the conditions allow, or `None` if all rows must be read.
-fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
+fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
     let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
-    if source.keys() == 0 {
+    if source.key_column_count() == 0 {
         return None;
     }
-    for column in 0..source.keys() {
+    for column in 0..source.key_column_count() {
         let values = tests.iter().find_map(|test| allowed_values(test, column))?;
         rows = rows
             .iter()
@@ -130,7 +131,7 @@ fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
         }
     }
     let key_layout = source.key.internal_key_layout();
-    Some(rows.iter().filter_map(|row| key_layout.encode(row)).collect())
+    Some(rows.iter().filter_map(|row| key_layout.encode_without_schema(row)).collect())
 }
 
 /// Returns the values that a condition allows for column `target_column`.
@@ -142,7 +143,7 @@ fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
         let is_plain = value.as_column() == Some(target_column)
             && has_canonical_encoding(&value.ty)
             && list.iter().all(is_constant);
-        return is_plain.then(|| list.iter().map(|item| item.value(&[])).collect());
+        return is_plain.then(|| list.iter().map(|item| item.eval_or_null(&[])).collect());
     }
     match as_column_comparison(test)? {
         (column, ComparisonOp::Equal, value) if column == target_column => Some(vec![value]),
@@ -168,7 +169,7 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     if !is_constant(constant) || !has_canonical_encoding(ty) {
         return None;
     }
-    let value = constant.value(&[]);
+    let value = constant.eval_or_null(&[]);
     let converted = cast(&value, &constant.ty, ty)?;
     let is_exact = cast(&converted, ty, &constant.ty)? == value;
     is_exact.then_some((column, comparison, converted))
@@ -209,9 +210,9 @@ impl Source {
     #[must_use]
     pub fn canonical_key(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (bare, _) = split_window(key, self.window)?;
-        let mut values = vec![Value::Null; self.keys()];
+        let mut values = vec![Value::Null; self.key_column_count()];
         self.key.decode(bare, |_| true, |at, value| values[at] = value)?;
-        let mut plain = self.key.internal_key_layout().encode(&values)?;
+        let mut plain = self.key.internal_key_layout().encode_without_schema(&values)?;
         plain.extend_from_slice(&key[bare.len()..]);
         Some(plain)
     }

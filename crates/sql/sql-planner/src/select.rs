@@ -1,6 +1,6 @@
 //! Parser for `SELECT` queries.
 
-use crate::ast::{Emit, Expression, FromClause, Item, Join, JoinKind, Select, Window, WindowKind, Within};
+use crate::ast::{Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, Window, WindowKind, WithinClause};
 use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
 use crate::names::Name;
@@ -14,19 +14,19 @@ const MAX_JOINS: usize = 50;
 /// Returns a query that selects everything from the union of `queries`.
 fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
     let from = FromClause::queries(Name { text: "QUERY".to_owned(), position }, queries);
-    Select { distinct: is_distinct, ..Select::new(position, vec![(position, Item::Wildcard)], from) }
+    Select { distinct: is_distinct, ..Select::new(position, vec![(position, SelectItem::Wildcard)], from) }
 }
 
 impl Parser {
     /// Parses a single `SELECT`.
-    pub(crate) fn select(&mut self) -> Result<Select> {
+    pub(crate) fn parse_select(&mut self) -> Result<Select> {
         let at = self.token_pos();
         self.expect_word("SELECT")?;
         self.count_queries(1)?;
         let distinct = self.eat_word("DISTINCT");
         let mut items = Vec::new();
         while items.is_empty() || self.eat_symbol(",") {
-            items.push((self.token_pos(), self.item()?));
+            items.push((self.token_pos(), self.parse_select_item()?));
         }
         if *self.peek() == TokenType::End || self.is_symbol(";") {
             let from = FromClause::source(Name { text: String::new(), position: self.token_pos() });
@@ -35,7 +35,7 @@ impl Parser {
         self.expect_word("FROM")?;
         let from = self.parse_from()?;
         let mut select = Select { distinct, ..Select::new(at, items, from) };
-        while let Some(join) = self.join()? {
+        while let Some(join) = self.parse_join()? {
             if select.joins.len() == MAX_JOINS {
                 return error_at(
                     join.pos,
@@ -55,15 +55,15 @@ impl Parser {
         let is_twice = match word.as_str() {
             "WINDOW" => {
                 self.advance();
-                select.window.replace(self.window(at)?).is_some()
+                select.window.replace(self.parse_window(at)?).is_some()
             }
             "WHERE" => {
                 self.advance();
-                select.filter.replace(self.expression()?).is_some()
+                select.filter.replace(self.parse_expression()?).is_some()
             }
             "HAVING" => {
                 self.advance();
-                select.having.replace(self.expression()?).is_some()
+                select.having.replace(self.parse_expression()?).is_some()
             }
             "GROUP" => !std::mem::replace(&mut select.group_by, self.parse_by_list()?).is_empty(),
             "PARTITION" => !std::mem::replace(&mut select.partition_by, self.parse_by_list()?).is_empty(),
@@ -72,7 +72,7 @@ impl Parser {
                 self.expect_word("BY")?;
                 let had = !select.order_by.is_empty();
                 while select.order_by.is_empty() || self.eat_symbol(",") {
-                    let by = self.expression()?;
+                    let by = self.parse_expression()?;
                     let descends = self.eat_word("DESC");
                     if !descends {
                         self.eat_word("ASC");
@@ -86,7 +86,7 @@ impl Parser {
                 let emit = match () {
                     () if self.eat_word("CHANGES") => Emit::Changes,
                     () if self.eat_word("FINAL") => Emit::Final,
-                    () => return self.expected("CHANGES or FINAL"),
+                    () => return self.expected_token_error("CHANGES or FINAL"),
                 };
                 select.emit.replace(emit).is_some()
             }
@@ -115,37 +115,37 @@ impl Parser {
         while found.is_empty() || self.eat_symbol(",") {
             match self.parse_tuple()? {
                 Some(list) => found.extend(list),
-                None => found.push(self.expression()?),
+                None => found.push(self.parse_expression()?),
             }
         }
         Ok(found)
     }
 
-    fn item(&mut self) -> Result<Item> {
+    fn parse_select_item(&mut self) -> Result<SelectItem> {
         if self.eat_symbol("*") {
-            return Ok(Item::Wildcard);
+            return Ok(SelectItem::Wildcard);
         }
         if self.is_name()
             && matches!(self.peek_nth(1), TokenType::Symbol("."))
             && *self.peek_nth(2) == TokenType::Symbol("*")
         {
-            let qualifier = self.name("a name")?;
+            let qualifier = self.parse_name("a name")?;
             self.advance();
             self.advance();
-            return Ok(Item::QualifiedWildcard(qualifier));
+            return Ok(SelectItem::QualifiedWildcard(qualifier));
         }
-        let value = self.expression()?;
+        let value = self.parse_expression()?;
         if self.eat_symbol("->") {
             self.expect_symbol("*")?;
-            return Ok(Item::Fields(value));
+            return Ok(SelectItem::Fields(value));
         }
-        let name = if self.eat_word("AS") || self.is_name() { Some(self.name("a column name")?) } else { None };
-        Ok(Item::Value(value, name))
+        let name = if self.eat_word("AS") || self.is_name() { Some(self.parse_name("a column name")?) } else { None };
+        Ok(SelectItem::Value(value, name))
     }
 
     /// Parses an optional `WITH` clause and one or more queries joined by `UNION`. A union becomes one query that
     /// selects from all of them.
-    pub(crate) fn query(&mut self) -> Result<Select> {
+    pub(crate) fn parse_query(&mut self) -> Result<Select> {
         self.enter_nested()?;
         let named = self.ctes.len();
         if self.eat_word("WITH") {
@@ -154,7 +154,7 @@ impl Parser {
             }
         }
         let at = self.token_pos();
-        let (mut queries, mut is_distinct) = (vec![self.select()?], false);
+        let (mut queries, mut is_distinct) = (vec![self.parse_select()?], false);
         while self.eat_word("UNION") {
             let takes_all = self.eat_word("ALL");
             if takes_all && is_distinct {
@@ -162,7 +162,7 @@ impl Parser {
                 is_distinct = false;
             }
             is_distinct |= !takes_all;
-            queries.push(self.select()?);
+            queries.push(self.parse_select()?);
         }
         self.ctes.truncate(named);
         self.depth -= 1;
@@ -179,11 +179,11 @@ impl Parser {
 
     /// Parses a common table expression, `name AS (SELECT ..)`.
     fn parse_cte(&mut self) -> Result<()> {
-        let name = self.name("a query name")?;
+        let name = self.parse_name("a query name")?;
         self.expect_word("AS")?;
         self.expect_symbol("(")?;
         let before = self.queries;
-        let query = self.query()?;
+        let query = self.parse_query()?;
         self.expect_symbol(")")?;
         self.ctes.push((name.text, query, self.queries - before));
         Ok(())
@@ -205,10 +205,11 @@ impl Parser {
     fn parse_from(&mut self) -> Result<FromClause> {
         let position = self.token_pos();
         if self.eat_symbol("(") {
-            let query = self.query()?;
+            let query = self.parse_query()?;
             self.expect_symbol(")")?;
             let has_name = self.eat_word("AS") || self.is_name();
-            let name = if has_name { self.name("an alias")? } else { Name { text: "QUERY".to_owned(), position } };
+            let name =
+                if has_name { self.parse_name("an alias")? } else { Name { text: "QUERY".to_owned(), position } };
             return Ok(FromClause::queries(name, vec![query]));
         }
         let latest_window_only = self.is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
@@ -216,11 +217,11 @@ impl Parser {
             self.advance();
             self.advance();
         }
-        let name = self.name("a stream, table or topic")?;
+        let name = self.parse_name("a stream, table or topic")?;
         if latest_window_only {
             self.expect_symbol(")")?;
         }
-        let alias = if self.eat_word("AS") || self.is_name() { Some(self.name("an alias")?) } else { None };
+        let alias = if self.eat_word("AS") || self.is_name() { Some(self.parse_name("an alias")?) } else { None };
         let known = self.ctes.iter().rfind(|(known, ..)| *known == name.text).filter(|_| !latest_window_only);
         if let Some((_, query, count)) = known {
             let (query, count) = (query.clone(), *count);
@@ -230,7 +231,7 @@ impl Parser {
         Ok(FromClause { alias, latest_window_only, ..FromClause::source(name) })
     }
 
-    fn join(&mut self) -> Result<Option<Join>> {
+    fn parse_join(&mut self) -> Result<Option<Join>> {
         let pos = self.token_pos();
         let kind = match () {
             () if self.eat_word("INNER") => JoinKind::Inner,
@@ -252,56 +253,58 @@ impl Parser {
         if !self.eat_word("ON") {
             return error_at(pos, "JOIN requires an ON condition, such as ON a.x = b.y");
         }
-        Ok(Some(Join { pos, kind, source, within, on: self.expression()? }))
+        Ok(Some(Join { pos, kind, source, within, on: self.parse_expression()? }))
     }
 
-    fn parse_within(&mut self) -> Result<Within> {
+    fn parse_within(&mut self) -> Result<WithinClause> {
         let (before, after) = if self.eat_symbol("(") {
-            let before = self.duration()?;
+            let before = self.parse_duration()?;
             self.expect_symbol(",")?;
-            let after = self.duration()?;
+            let after = self.parse_duration()?;
             self.expect_symbol(")")?;
             (before, after)
         } else {
-            let both = self.duration()?;
+            let both = self.parse_duration()?;
             (both, both)
         };
-        let grace = if self.eat_words(&["GRACE", "PERIOD"]) { Some(self.duration()?) } else { None };
-        Ok(Within { before, after, grace })
+        let grace = if self.eat_words(&["GRACE", "PERIOD"]) { Some(self.parse_duration()?) } else { None };
+        Ok(WithinClause { before, after, grace })
     }
 
-    fn window(&mut self, pos: usize) -> Result<Window> {
+    fn parse_window(&mut self, pos: usize) -> Result<Window> {
         let is_named = self.is_name() && matches!(self.peek_nth(1), TokenType::Word(_));
         if is_named {
             self.advance();
         }
-        let TokenType::Word(kind) = self.peek().clone() else { return self.expected("TUMBLING, HOPPING or SESSION") };
+        let TokenType::Word(kind) = self.peek().clone() else {
+            return self.expected_token_error("TUMBLING, HOPPING or SESSION");
+        };
         let kind_at = self.token_pos();
         self.advance();
         self.expect_symbol("(")?;
         let window_kind = match kind.as_str() {
             "TUMBLING" | "HOPPING" => {
                 self.expect_word("SIZE")?;
-                let size = self.duration()?;
+                let size = self.parse_duration()?;
                 if kind == "TUMBLING" {
                     WindowKind::Tumbling(size)
                 } else {
                     self.expect_symbol(",")?;
                     self.expect_word("ADVANCE")?;
                     self.expect_word("BY")?;
-                    WindowKind::Hopping(size, self.duration()?)
+                    WindowKind::Hopping(size, self.parse_duration()?)
                 }
             }
-            "SESSION" => WindowKind::Session(self.duration()?),
+            "SESSION" => WindowKind::Session(self.parse_duration()?),
             _ => return error_at(kind_at, "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
         };
         let mut window = Window { pos, window_kind, grace: None, retention: None };
         while self.eat_symbol(",") {
             if self.eat_words(&["GRACE", "PERIOD"]) {
-                window.grace = Some(self.duration()?);
+                window.grace = Some(self.parse_duration()?);
             } else {
                 self.expect_word("RETENTION")?;
-                window.retention = Some(self.duration()?);
+                window.retention = Some(self.parse_duration()?);
             }
         }
         self.expect_symbol(")")?;

@@ -1,10 +1,10 @@
 //! Streams and tables: topics with declared columns.
 
-use crate::ast::{ColumnDefinition, Create, Role, WithOption};
+use crate::ast::{ColumnDefinition, CreateHeader, DeclaredColumnRole, WithOption};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, error_at};
 use crate::formats::{Format, KeyOrValue, Layout, Registry};
-use crate::time::Pattern;
+use crate::time::DateTimePattern;
 use crate::types::{Type, quote_identifier};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -31,14 +31,14 @@ pub enum Windowing {
 pub(crate) struct DeclaredColumn {
     pub(crate) name: String,
     pub(crate) data_type: Type,
-    pub(crate) role: Role,
+    pub(crate) role: DeclaredColumnRole,
 }
 
 /// The column that supplies the record timestamp.
 #[derive(Clone, Debug)]
 pub(crate) struct TimeColumn {
     pub(crate) name: String,
-    pub(crate) pattern: Option<Pattern>,
+    pub(crate) pattern: Option<DateTimePattern>,
     /// The `TIMESTAMP_FORMAT` as written in the statement.
     format: Option<String>,
 }
@@ -77,14 +77,14 @@ pub struct Source {
 impl Source {
     /// Formats the columns as `` `NAME` TYPE KEY, .. ``.
     #[must_use]
-    pub fn schema(&self) -> String {
+    pub fn format_columns(&self) -> String {
         let mut text = String::new();
         for DeclaredColumn { name, data_type, role } in &self.columns {
             let role = match role {
-                Role::Key | Role::PrimaryKey => " KEY".to_owned(),
-                Role::Headers => " HEADERS".to_owned(),
-                Role::Header(header) => format!(" HEADER('{header}')"),
-                Role::Value => String::new(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
+                DeclaredColumnRole::Headers => " HEADERS".to_owned(),
+                DeclaredColumnRole::Header(header) => format!(" HEADER('{header}')"),
+                DeclaredColumnRole::Value => String::new(),
             };
             let comma = if text.is_empty() { "" } else { ", " };
             write!(text, "{comma}`{name}` {data_type}{role}").expect("writing to a String should not fail");
@@ -94,19 +94,22 @@ impl Source {
 
     /// Returns the name and type of each column, and whether it is part of the key.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Type, bool)> {
-        let is_key = |role: &Role| matches!(role, Role::Key | Role::PrimaryKey);
+        let is_key =
+            |role: &DeclaredColumnRole| matches!(role, DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey);
         self.columns.iter().map(move |column| (column.name.as_str(), &column.data_type, is_key(&column.role)))
     }
 
     /// Returns whether any column is read from record headers.
     #[must_use]
     pub fn has_headers(&self) -> bool {
-        self.columns.iter().any(|column| matches!(column.role, Role::Headers | Role::Header(_)))
+        self.columns
+            .iter()
+            .any(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
     }
 
     /// Returns the names of the key format and the value format.
     #[must_use]
-    pub fn formats(&self) -> (&'static str, &'static str) {
+    pub fn format_names(&self) -> (&'static str, &'static str) {
         (self.key.format.name(), self.value.format.name())
     }
 
@@ -115,11 +118,11 @@ impl Source {
     pub fn declaration(&self) -> String {
         let column = |DeclaredColumn { name, data_type, role }: &DeclaredColumn| {
             let role = match role {
-                Role::Key | Role::PrimaryKey if self.is_table => " PRIMARY KEY".to_owned(),
-                Role::Key | Role::PrimaryKey => " KEY".to_owned(),
-                Role::Headers => " HEADERS".to_owned(),
-                Role::Header(header) => format!(" HEADER('{}')", header.replace('\'', "''")),
-                Role::Value => String::new(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => " PRIMARY KEY".to_owned(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
+                DeclaredColumnRole::Headers => " HEADERS".to_owned(),
+                DeclaredColumnRole::Header(header) => format!(" HEADER('{}')", header.replace('\'', "''")),
+                DeclaredColumnRole::Value => String::new(),
             };
             format!("{} {data_type}{role}", quote_identifier(name))
         };
@@ -210,7 +213,7 @@ impl Source {
     }
 
     /// Returns the columns of a query's input row: the declared columns followed by the pseudo columns.
-    pub(crate) fn row(&self, alias: &str) -> Vec<Column> {
+    pub(crate) fn input_columns(&self, alias: &str) -> Vec<Column> {
         let column = |name: &str, sql_type: Type, role| Column {
             table: alias.to_owned(),
             name: name.to_owned(),
@@ -222,9 +225,9 @@ impl Source {
             .iter()
             .map(|declared| {
                 let role = match declared.role {
-                    Role::Key | Role::PrimaryKey => ColumnRole::Key,
-                    Role::Value => ColumnRole::Value,
-                    Role::Headers | Role::Header(_) => ColumnRole::Header,
+                    DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => ColumnRole::Key,
+                    DeclaredColumnRole::Value => ColumnRole::Value,
+                    DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_) => ColumnRole::Header,
                 };
                 column(&declared.name, declared.data_type.clone(), role)
             })
@@ -239,7 +242,7 @@ impl Source {
     }
 
     /// Returns the number of key columns, which come first in the row.
-    pub(crate) fn keys(&self) -> usize {
+    pub(crate) fn key_column_count(&self) -> usize {
         self.key.columns.len()
     }
 }
@@ -248,7 +251,7 @@ impl Source {
 fn schema_options(side: KeyOrValue, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
     let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
     let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
-    side.schema_options().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
+    side.schema_option_names().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
 }
 
 /// The options of `WITH (..)`.
@@ -303,7 +306,7 @@ impl WithOptions {
         Ok(WithOptions { entries, pos })
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn string_option(&self, name: &str) -> Option<&str> {
         self.entries.get(name).map(|(_, value)| value.as_str())
     }
 
@@ -311,7 +314,7 @@ impl WithOptions {
         self.entries.get(name).map_or(self.pos, |(at, _)| *at)
     }
 
-    pub(crate) fn number(&self, name: &str) -> Result<Option<i32>> {
+    pub(crate) fn int_option(&self, name: &str) -> Result<Option<i32>> {
         let Some((at, value)) = self.entries.get(name) else { return Ok(None) };
         match value.parse() {
             Ok(number) if number > 0 => Ok(Some(number)),
@@ -321,7 +324,7 @@ impl WithOptions {
 
     /// Parses the options that describe the topic. `RETENTION_MS` is rejected if `is_compacted` is true.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
-        let Ok(replicas) = self.number("REPLICAS")?.map(i16::try_from).transpose() else {
+        let Ok(replicas) = self.int_option("REPLICAS")?.map(i16::try_from).transpose() else {
             return error_at(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
         };
         let retention_ms = match self.entries.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
@@ -334,7 +337,7 @@ impl WithOptions {
                 return error_at(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
             }
         };
-        Ok(TopicSettings { partitions: self.number("PARTITIONS")?, replicas, retention_ms })
+        Ok(TopicSettings { partitions: self.int_option("PARTITIONS")?, replicas, retention_ms })
     }
 
     /// Returns the key or value format, or `None` if the statement specifies none.
@@ -386,7 +389,7 @@ impl WithOptions {
         Ok(Some(is_wrapped))
     }
 
-    fn window(&self) -> Result<Option<Windowing>> {
+    fn parse_windowing(&self) -> Result<Option<Windowing>> {
         let size = self.entries.get("WINDOW_SIZE");
         let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
             return match size {
@@ -399,7 +402,7 @@ impl WithOptions {
             ("SESSION", Some((at, _))) => error_at(*at, "session windows have no size; remove WINDOW_SIZE"),
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
-                match parser.duration() {
+                match parser.parse_duration() {
                     Ok(size) => Ok(Some(Windowing::Time(size))),
                     Err(_) => {
                         error_at(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"))
@@ -414,7 +417,7 @@ impl WithOptions {
     }
 
     /// Parses the timestamp options. The timestamp column must be one of `columns`.
-    pub(crate) fn time(&self, columns: &[DeclaredColumn]) -> Result<Option<TimeColumn>> {
+    pub(crate) fn parse_time_column(&self, columns: &[DeclaredColumn]) -> Result<Option<TimeColumn>> {
         let Some((at, name)) = self.entries.get("TIMESTAMP") else {
             return match self.entries.get("TIMESTAMP_FORMAT") {
                 Some((at, _)) => {
@@ -429,7 +432,7 @@ impl WithOptions {
             return error_at(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
         };
         let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
-            Some((at, pattern)) => match Pattern::new(pattern) {
+            Some((at, pattern)) => match DateTimePattern::new(pattern) {
                 Ok(pattern) => Some(pattern),
                 Err(reason) => return error_at(*at, reason),
             },
@@ -440,7 +443,11 @@ impl WithOptions {
             let requirement = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
             return error_at(*at, format!("{requirement}; {name} is {data_type}"));
         }
-        Ok(Some(TimeColumn { name: name.clone(), pattern, format: self.text("TIMESTAMP_FORMAT").map(str::to_owned) }))
+        Ok(Some(TimeColumn {
+            name: name.clone(),
+            pattern,
+            format: self.string_option("TIMESTAMP_FORMAT").map(str::to_owned),
+        }))
     }
 }
 
@@ -467,13 +474,16 @@ impl FormatDefaults {
         columns: &[DeclaredColumn],
     ) -> Result<(Layout, Layout)> {
         let with_schemas = |layout: Layout, side: KeyOrValue| {
-            let schema = options.schema(side, layout.format)?;
+            let schema = options.parse_schema_options(side, layout.format)?;
             let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
-            layout.check(options.pos, side == KeyOrValue::Key).map(|()| layout)
+            layout.check_columns_supported(options.pos, side == KeyOrValue::Key).map(|()| layout)
         };
-        let values = columns_with_role(columns, &Role::Value);
+        let values = columns_with_role(columns, &DeclaredColumnRole::Value);
         let wraps_one = options.wrap_single_value(value_format, values.len())?.unwrap_or(self.is_wrapped);
-        let key = with_schemas(Layout::for_keys(key_format, columns_with_role(columns, &Role::Key)), KeyOrValue::Key)?;
+        let key = with_schemas(
+            Layout::for_keys(key_format, columns_with_role(columns, &DeclaredColumnRole::Key)),
+            KeyOrValue::Key,
+        )?;
         Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
     }
 
@@ -501,19 +511,19 @@ pub(crate) fn resolve_columns(
             return error_at(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
         }
         let role = match (role, is_table) {
-            (Role::Key, true) => return error_at(name.position, "a table uses PRIMARY KEY, not KEY"),
-            (Role::PrimaryKey, false) => {
+            (DeclaredColumnRole::Key, true) => return error_at(name.position, "a table uses PRIMARY KEY, not KEY"),
+            (DeclaredColumnRole::PrimaryKey, false) => {
                 return error_at(name.position, "a stream's key is not unique; use KEY, not PRIMARY KEY");
             }
-            (Role::PrimaryKey, true) => Role::Key,
+            (DeclaredColumnRole::PrimaryKey, true) => DeclaredColumnRole::Key,
             (other, _) => other.clone(),
         };
         let expected = match role {
-            Role::Headers => {
+            DeclaredColumnRole::Headers => {
                 let fields = vec![("KEY".to_owned(), Type::String), ("VALUE".to_owned(), Type::Bytes)];
                 Some(Type::array(Type::Struct(fields.into())))
             }
-            Role::Header(_) => Some(Type::Bytes),
+            DeclaredColumnRole::Header(_) => Some(Type::Bytes),
             _ => None,
         };
         if let Some(expected) = expected.filter(|expected| *expected != data_type) {
@@ -521,12 +531,12 @@ pub(crate) fn resolve_columns(
         }
         found.push(DeclaredColumn { name: name.text.clone(), data_type, role });
     }
-    found.sort_by_key(|column| column.role != Role::Key);
+    found.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
     Ok(found)
 }
 
 /// Returns the names and types of the columns with the given role.
-pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &Role) -> Vec<(String, Type)> {
+pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &DeclaredColumnRole) -> Vec<(String, Type)> {
     columns
         .iter()
         .filter(|column| column.role == *role)
@@ -535,15 +545,15 @@ pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &Role) -> Vec<
 }
 
 /// Builds the source for `CREATE STREAM` or `CREATE TABLE` over an existing or new topic.
-pub(crate) fn create(
-    create: &Create,
+pub(crate) fn build_declared_source(
+    create: &CreateHeader,
     columns: &[ColumnDefinition],
     types: &UserDefinedTypes,
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
     let options = WithOptions::new(name.position, &create.settings)?;
-    let Some(topic) = options.text("KAFKA_TOPIC") else {
+    let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
             name.position,
             format!("specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text),
@@ -564,7 +574,10 @@ pub(crate) fn create(
             Subject { registry, options: &options, topic, side, format }.infer_columns(&mut columns)?;
         }
     }
-    let (keys, values) = (columns_with_role(&columns, &Role::Key), columns_with_role(&columns, &Role::Value));
+    let (keys, values) = (
+        columns_with_role(&columns, &DeclaredColumnRole::Key),
+        columns_with_role(&columns, &DeclaredColumnRole::Value),
+    );
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
         return error_at(
             name.position,
@@ -575,7 +588,7 @@ pub(crate) fn create(
         return error_at(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
     }
     let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
-    let window = options.window()?;
+    let window = options.parse_windowing()?;
     if window.is_some() && key.columns.is_empty() {
         return error_at(name.position, "a windowed source requires a KEY column: the window is part of the key");
     }
@@ -585,7 +598,7 @@ pub(crate) fn create(
         topic: topic.to_owned(),
         topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
-        time: options.time(&columns)?,
+        time: options.parse_time_column(&columns)?,
         columns,
         key,
         value,

@@ -45,7 +45,7 @@ fn to_epoch_ms(at: DateTime, offset_s: i64) -> Option<i64> {
 }
 
 /// Converts days since the Unix epoch to a date.
-pub(crate) fn date(days: i32) -> Option<Date> {
+pub(crate) fn date_from_epoch_days(days: i32) -> Option<Date> {
     Some(to_utc_datetime(i64::from(days) * MS_PER_DAY)?.date())
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn format_timestamp(millis: i64) -> Option<String> {
 }
 
 pub(crate) fn format_date(days: i32) -> Option<String> {
-    Some(date(days)?.to_string())
+    Some(date_from_epoch_days(days)?.to_string())
 }
 
 pub(crate) fn format_time(millis: i32) -> String {
@@ -152,7 +152,7 @@ pub(crate) fn convert_zone(millis: i64, from: &TimeZone, to: &TimeZone) -> Optio
 
 /// A date and time pattern in the syntax of Java's `DateTimeFormatter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pattern(Vec<PatternPart>);
+pub(crate) struct DateTimePattern(Vec<PatternPart>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PatternPart {
@@ -163,7 +163,7 @@ enum PatternPart {
 
 /// The fields parsed from the input.
 #[derive(Clone, Default)]
-struct Fields {
+struct DateTimeFields {
     year: Option<i64>,
     month: Option<i64>,
     day: Option<i64>,
@@ -177,8 +177,8 @@ struct Fields {
     zone: Option<TimeZone>,
 }
 
-impl Pattern {
-    pub(crate) fn new(text: &str) -> Result<Pattern, String> {
+impl DateTimePattern {
+    pub(crate) fn new(text: &str) -> Result<DateTimePattern, String> {
         let mut chars = text.chars().peekable();
         let mut open = vec![Vec::new()];
         while let Some(ch) = chars.next() {
@@ -220,7 +220,7 @@ impl Pattern {
             all.push(PatternPart::Optional(rest));
             all
         });
-        Ok(Pattern(parts.unwrap_or_default()))
+        Ok(DateTimePattern(parts.unwrap_or_default()))
     }
 
     /// Formats a timestamp in the given time zone.
@@ -234,13 +234,13 @@ impl Pattern {
     }
 
     /// Parses a timestamp. Uses `zone` unless the text specifies its own.
-    pub(crate) fn read(&self, text: &str, zone: &TimeZone) -> Option<i64> {
+    pub(crate) fn parse_timestamp(&self, text: &str, zone: &TimeZone) -> Option<i64> {
         self.read_start(text, zone).filter(|(_, rest)| rest.is_empty()).map(|(millis, _)| millis)
     }
 
     /// Parses a timestamp from the start of `text` and also returns the remainder.
     pub(crate) fn read_start<'t>(&self, text: &'t str, zone: &TimeZone) -> Option<(i64, &'t str)> {
-        let mut fields = Fields::default();
+        let mut fields = DateTimeFields::default();
         let mut rest = text;
         read_parts(&self.0, &mut rest, &mut fields)?;
         let year = i16::try_from(fields.year.unwrap_or(1970)).ok()?;
@@ -317,7 +317,7 @@ fn format_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str)
     }
 }
 
-fn read_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Fields) -> Option<()> {
+fn read_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
     for (at, part) in parts.iter().enumerate() {
         match part {
             PatternPart::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
@@ -337,7 +337,7 @@ fn read_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Fields) -> Op
     Some(())
 }
 
-fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut Fields) -> Option<()> {
+fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
     match ch {
         'M' | 'L' if count > 2 => {
             fields.month = Some(read_name(&MONTHS, count, rest)? as i64 + 1);
@@ -402,7 +402,7 @@ fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pattern, convert_zone, format_time, format_timestamp, lookup_zone, read_timestamp};
+    use super::{DateTimePattern, convert_zone, format_time, format_timestamp, lookup_zone, read_timestamp};
     use jiff::tz::TimeZone;
 
     #[test]
@@ -422,11 +422,11 @@ mod tests {
             ("EEE, d MMM yyyy hh:mm a", "Sat, 29 Feb 2020 01:04 PM"),
             ("yyyy-MM-dd'T'HH:mm:ssX", "2020-02-29T13:04:05Z"),
         ] {
-            let read = Pattern::new(pattern).expect("the pattern should parse");
-            let millis = read.read(text, &TimeZone::UTC).unwrap_or_else(|| panic!("{pattern} reads {text}"));
+            let read = DateTimePattern::new(pattern).expect("the pattern should parse");
+            let millis = read.parse_timestamp(text, &TimeZone::UTC).unwrap_or_else(|| panic!("{pattern} reads {text}"));
             assert_eq!(read.format(millis, &TimeZone::UTC).as_deref(), Some(text), "{pattern}");
         }
-        assert!(Pattern::new("yyyy-bb").is_err());
+        assert!(DateTimePattern::new("yyyy-bb").is_err());
     }
 
     #[test]

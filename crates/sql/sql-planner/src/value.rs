@@ -202,11 +202,11 @@ pub struct Row(pub Vec<Value>);
 impl Datum for Row {
     fn encode(&self, bytes: &mut Vec<u8>) {
         write_length(self.0.len(), bytes);
-        self.0.iter().for_each(|value| write(value, bytes));
+        self.0.iter().for_each(|value| encode_value(value, bytes));
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
-        let row = read_list(&mut bytes, read).filter(|_| bytes.is_empty());
+        let row = read_list(&mut bytes, decode_value).filter(|_| bytes.is_empty());
         row.map(Row).ok_or_else(|| DeserializationError("the bytes are not a valid encoded row".to_owned()))
     }
 }
@@ -220,7 +220,7 @@ fn write_length(mut length: usize, bytes: &mut Vec<u8>) {
     bytes.push(length as u8);
 }
 
-fn write(value: &Value, bytes: &mut Vec<u8>) {
+fn encode_value(value: &Value, bytes: &mut Vec<u8>) {
     bytes.push(value.variant_rank());
     let mut block = |block: &[u8]| {
         write_length(block.len(), bytes);
@@ -242,13 +242,13 @@ fn write(value: &Value, bytes: &mut Vec<u8>) {
         Value::Bytes(found) => block(found),
         Value::Array(items) | Value::Struct(items) => {
             write_length(items.len(), bytes);
-            items.iter().for_each(|item| write(item, bytes));
+            items.iter().for_each(|item| encode_value(item, bytes));
         }
         Value::Map(pairs) => {
             write_length(pairs.len(), bytes);
             for (key, value) in pairs.iter() {
-                write(key, bytes);
-                write(value, bytes);
+                encode_value(key, bytes);
+                encode_value(value, bytes);
             }
         }
     }
@@ -290,7 +290,7 @@ fn read_list<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>)
     Some(all)
 }
 
-fn read(bytes: &mut &[u8]) -> Option<Value> {
+fn decode_value(bytes: &mut &[u8]) -> Option<Value> {
     let [rank] = take_array(bytes)?;
     Some(match rank {
         0 => Value::Null,
@@ -307,9 +307,9 @@ fn read(bytes: &mut &[u8]) -> Option<Value> {
         8 => Value::Date(i32::from_be_bytes(take_array(bytes)?)),
         9 => Value::Time(i32::from_be_bytes(take_array(bytes)?)),
         10 => Value::Timestamp(i64::from_be_bytes(take_array(bytes)?)),
-        11 => Value::Array(read_list(bytes, read)?.into()),
-        12 => Value::Map(read_list(bytes, |bytes| Some((read(bytes)?, read(bytes)?)))?.into()),
-        13 => Value::Struct(read_list(bytes, read)?.into()),
+        11 => Value::Array(read_list(bytes, decode_value)?.into()),
+        12 => Value::Map(read_list(bytes, |bytes| Some((decode_value(bytes)?, decode_value(bytes)?)))?.into()),
+        13 => Value::Struct(read_list(bytes, decode_value)?.into()),
         _ => return None,
     })
 }

@@ -23,7 +23,7 @@ use thalweg_sql_planner::{
 struct CaseRecord(String, String, String, i64);
 
 impl CaseRecord {
-    fn read(text: &str) -> CaseRecord {
+    fn parse(text: &str) -> CaseRecord {
         let (text, time) = match text.rsplit_once(" @") {
             Some((text, time)) => (text, time.parse().expect("the timestamp should be a number")),
             None => (text, 0),
@@ -43,11 +43,11 @@ struct Case {
     rows: Vec<String>,
 }
 
-fn json(text: Option<String>) -> String {
+fn json_or_null(text: Option<String>) -> String {
     text.unwrap_or_else(|| "null".to_owned())
 }
 
-fn register(registry: &TestRegistry, line: &str) {
+fn register_schema(registry: &TestRegistry, line: &str) {
     let mut parts = line.splitn(3, ' ').map(str::to_owned);
     let mut part = || parts.next().expect("a schema should have a subject, a format and a definition");
     let (subject, kind) =
@@ -63,14 +63,14 @@ impl Case {
         let (mut case, mut statement, mut rejection) = (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
-                Some(("< ", rest)) => case.input.push(CaseRecord::read(rest)),
-                Some(("> ", rest)) => case.expected.push(CaseRecord::read(rest)),
+                Some(("< ", rest)) => case.input.push(CaseRecord::parse(rest)),
+                Some(("> ", rest)) => case.expected.push(CaseRecord::parse(rest)),
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
-                Some(("= ", rest)) => register(&registry, rest),
+                Some(("= ", rest)) => register_schema(&registry, rest),
                 Some((": ", rest)) => {
                     let (source, columns) = rest.split_once(' ').expect("the line should have a name and columns");
                     assert_eq!(
-                        catalog.source(source).map(|source| source.schema()).as_deref(),
+                        catalog.source(source).map(|source| source.format_columns()).as_deref(),
                         Some(columns),
                         "{name}"
                     );
@@ -138,8 +138,8 @@ impl Case {
                     None => 0,
                 };
                 let key = record.key.as_deref().map(|key| &key[..key.len() - window]);
-                let key = json(key.and_then(|key| into.key_to_json(key)));
-                let value = json(record.value.as_deref().and_then(|value| into.value_to_json(value)));
+                let key = json_or_null(key.and_then(|key| into.key_to_json(key)));
+                let value = json_or_null(record.value.as_deref().and_then(|value| into.value_to_json(value)));
                 let line = CaseRecord(into.topic.clone(), key, value, record.timestamp.0);
                 written.entry(into.topic.clone()).or_default().push(line);
                 topics.push((into.topic.clone(), record));
@@ -150,23 +150,26 @@ impl Case {
         written.retain(|topic, _| expected.contains_key(topic));
         assert_eq!(written, expected, "{name}");
         if let Some(transient) = self.transient_query {
-            assert_eq!(rows(&transient, &topics), self.rows, "{name}");
+            assert_eq!(formatted_result_rows(&transient, &topics), self.rows, "{name}");
         }
     }
 }
 
-fn rows(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<String> {
+fn formatted_result_rows(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<String> {
     let format_row = |row: Vec<thalweg_sql_planner::Value>| {
         let cells = transient.columns.iter().zip(&row).map(|((_, ty), value)| thalweg_sql_planner::to_json(value, ty));
         cells.collect::<Vec<_>>().join(" ")
     };
-    values(transient, topics).into_iter().map(format_row).collect()
+    run_transient_query(transient, topics).into_iter().map(format_row).collect()
 }
 
-fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Vec<thalweg_sql_planner::Value>> {
-    if !transient.inner().is_empty() {
-        let inner = transient.inner().iter().map(|inner| values(inner, topics)).collect();
-        return values(
+fn run_transient_query(
+    transient: &TransientQuery,
+    topics: &[(String, TestRecord)],
+) -> Vec<Vec<thalweg_sql_planner::Value>> {
+    if !transient.subqueries().is_empty() {
+        let inner = transient.subqueries().iter().map(|inner| run_transient_query(inner, topics)).collect();
+        return run_transient_query(
             &transient.with_subquery_results(inner).expect("a scalar subquery should return at most one row"),
             topics,
         );
@@ -175,9 +178,9 @@ fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Ve
     for (topic, record) in topics.iter().filter(|(topic, _)| transient.topics().contains(topic)) {
         driver.pipe_record(topic, record.clone()).expect("the query should process the record");
     }
-    let found = driver.read_records(TransientQuery::TOPIC).into_iter();
+    let found = driver.read_records(TransientQuery::OUTPUT_TOPIC).into_iter();
     let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
-        transient.read(TransientQuery::TOPIC, key.as_deref(), value.as_deref(), timestamp)
+        transient.decode_output_record(TransientQuery::OUTPUT_TOPIC, key.as_deref(), value.as_deref(), timestamp)
     });
     transient.final_rows(found.collect())
 }
@@ -207,7 +210,7 @@ fn testdata_cases_produce_expected_output() {
 /// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.
 #[test]
 fn deeply_nested_statements_are_rejected() {
-    const BYTES: usize = 20_000;
+    const STATEMENT_BYTES: usize = 20_000;
     let mut catalog = Catalog::new(|| 0);
     let columns = "(a INT, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
     catalog.execute(&format!("CREATE STREAM s {columns}")).expect("the stream should be declared");
@@ -226,7 +229,7 @@ fn deeply_nested_statements_are_rejected() {
         ("CREATE TYPE t AS ", "ARRAY<", "INT"),
         ("", "EXPLAIN ", "SELECT 1"),
     ] {
-        let error = catalog.execute(&format!("{before}{}{after}", part.repeat(BYTES / part.len())));
+        let error = catalog.execute(&format!("{before}{}{after}", part.repeat(STATEMENT_BYTES / part.len())));
         assert!(error.is_err(), "{before}{part}..");
     }
     let nested = format!("SELECT a FROM {}s{}", "(SELECT a FROM ".repeat(90), ")".repeat(90));

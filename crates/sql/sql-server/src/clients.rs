@@ -14,10 +14,10 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
 use auth::CredentialStore;
-use http_server::{BusyGuard, LimitError, Limits, Listener, Stream};
+use http_server::{BusyGuard, LimitError, Listener, ListenerLimits, Stream};
 use login::HandshakeOutcome;
 use network::TlsServer;
-use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Key, PgType};
+use pgwire::{CancelKey, Catalog, Column, Connection, Datum, FrontendRequest, PgType};
 use session_statements::StatementWords;
 use sql_planner::StatementOutcome;
 use std::cell::RefCell;
@@ -26,7 +26,7 @@ use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
-use tables::{CatalogVersion, Table};
+use tables::{CatalogVersion, ResultSet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
@@ -41,9 +41,9 @@ const MAX_PIPELINED_BYTES: usize = 1 << 20;
 
 /// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
 #[must_use]
-pub fn postgres_limits(http: &Limits) -> Limits {
-    let connections_per_address = http.connections_per_address.min(SESSIONS_MAX / 2);
-    Limits { connections: SESSIONS_MAX, connections_per_address, ..http.clone() }
+pub fn postgres_limits(http: &ListenerLimits) -> ListenerLimits {
+    let max_connections_per_address = http.max_connections_per_address.min(SESSIONS_MAX / 2);
+    ListenerLimits { connections: SESSIONS_MAX, max_connections_per_address, ..http.clone() }
 }
 
 /// The state that all connections share.
@@ -52,7 +52,7 @@ struct Server {
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
-    sessions: RefCell<BTreeMap<Key, OpenSession>>,
+    sessions: RefCell<BTreeMap<CancelKey, OpenSession>>,
 }
 
 struct OpenSession {
@@ -97,7 +97,7 @@ impl Server {
         let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
         let accounts = self.credentials.as_deref().map(|accounts| accounts as &dyn CredentialStore);
-        match login::open(stream, key, accounts, self.tls.clone()).await? {
+        match login::perform_handshake(stream, key, accounts, self.tls.clone()).await? {
             HandshakeOutcome::Session(mut stream, mut connection) => {
                 let _busy = match self.admit_session(&stream, connection.user()) {
                     Ok(busy) => busy,
@@ -137,10 +137,10 @@ struct Client {
 
 /// The result of a statement.
 enum StatementResult {
-    Rows(Table),
+    Rows(ResultSet),
     /// No rows, only the command tag.
     CommandComplete(&'static str),
-    CopyOut(Table, pgwire::CopyFormat),
+    CopyOut(ResultSet, pgwire::CopyFormat),
 }
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
@@ -168,7 +168,7 @@ impl Client {
                 if is_cancelled {
                     connection.send_error("57014", "canceling statement due to user request", None);
                     if is_script {
-                        connection.ready();
+                        connection.send_ready_for_query();
                     }
                 }
                 stream.write_all(&std::mem::take(connection.output())).await?;
@@ -203,7 +203,7 @@ impl Client {
                         break;
                     }
                 }
-                connection.ready();
+                connection.send_ready_for_query();
             }
             FrontendRequest::Execute(text) => {
                 if sql_planner::split_statements(&text).is_empty() {
@@ -218,7 +218,7 @@ impl Client {
                 Box::pin(self.handle_request(FrontendRequest::Describe(text), connection)).await;
             }
             FrontendRequest::Describe(text) => match self.describe(&text, connection).await {
-                Ok(Some(columns)) => connection.columns(&columns),
+                Ok(Some(columns)) => connection.send_row_description(&columns),
                 Ok(None) => connection.send_no_data(),
                 Err(error) => report_error(connection, &error, &text),
             },
@@ -230,7 +230,7 @@ impl Client {
         if with_columns && StatementWords::new(text).parse_sleep().is_some() {
             // For `pg_sleep`, send the row description before sleeping, so that a client that cancels the statement has
             // already received it.
-            connection.columns(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
+            connection.send_row_description(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
             with_columns = false;
         }
         let timeout = self.timeout;
@@ -242,17 +242,17 @@ impl Client {
             None => work.await,
         };
         match result {
-            Ok(StatementResult::Rows(Table { columns, rows, tag })) => {
+            Ok(StatementResult::Rows(ResultSet { columns, rows, tag })) => {
                 if with_columns {
-                    connection.columns(&columns);
+                    connection.send_row_description(&columns);
                 }
                 for row in &rows {
-                    connection.row(row, &columns);
+                    connection.buffer_row(row, &columns);
                 }
-                connection.complete(&format!("{tag} {}", rows.len()));
+                connection.send_command_complete(&format!("{tag} {}", rows.len()));
             }
-            Ok(StatementResult::CommandComplete(tag)) => connection.complete(tag),
-            Ok(StatementResult::CopyOut(Table { columns, rows, .. }, format)) => {
+            Ok(StatementResult::CommandComplete(tag)) => connection.send_command_complete(tag),
+            Ok(StatementResult::CopyOut(ResultSet { columns, rows, .. }, format)) => {
                 connection.send_copy_out(&columns, &rows, format)
             }
             Err(error) => {
@@ -272,11 +272,11 @@ impl Client {
                     let has_to_clause = text.to_uppercase().contains(" TO ");
                     connection.set_transaction(has_to_clause);
                     if !has_to_clause {
-                        connection.close(None);
+                        connection.close_cursors(None);
                     }
                 }
                 "SET" => {
-                    if let Some(value) = words.timeout() {
+                    if let Some(value) = words.parse_set_timeout() {
                         let invalid =
                             || StatementError::Postgres("22023", format!("invalid statement_timeout: {value}"));
                         let timeout = session_statements::parse_timeout(&value).ok_or_else(invalid)?;
@@ -288,17 +288,17 @@ impl Client {
             return Ok(StatementResult::CommandComplete(tag));
         }
         if let Some((name, query)) = words.parse_declare() {
-            let Table { columns, rows, .. } = self.table(query).await?;
+            let ResultSet { columns, rows, .. } = self.run_query(query).await?;
             connection.declare_cursor(&name, columns, rows)?;
             return Ok(StatementResult::CommandComplete("DECLARE CURSOR"));
         }
-        if let Some((name, count)) = words.fetched() {
+        if let Some((name, count)) = words.parse_fetch() {
             let Some(columns) = connection.cursor_columns(&name) else { return cursor_not_found(&name) };
-            let rows = connection.fetch(&name, count);
-            return Ok(StatementResult::Rows(Table { columns, rows, tag: "FETCH" }));
+            let rows = connection.fetch_from_cursor(&name, count);
+            return Ok(StatementResult::Rows(ResultSet { columns, rows, tag: "FETCH" }));
         }
         if let Some(name) = words.parse_close() {
-            connection.close(name.as_deref());
+            connection.close_cursors(name.as_deref());
             return Ok(StatementResult::CommandComplete(if name.is_some() {
                 "CLOSE CURSOR"
             } else {
@@ -306,17 +306,17 @@ impl Client {
             }));
         }
         if let Some((query, format)) = words.parse_copy() {
-            return Ok(StatementResult::CopyOut(self.table(query).await?, format));
+            return Ok(StatementResult::CopyOut(self.run_query(query).await?, format));
         }
         if let Some(time) = words.parse_sleep() {
             tokio::time::sleep(time).await;
         }
         if let Some((name, value)) = words.parse_show() {
             let columns = vec![Column { name, ty: PgType::TEXT }];
-            return Ok(StatementResult::Rows(Table { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
+            return Ok(StatementResult::Rows(ResultSet { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
         }
         if words.is_query() {
-            return self.table(text).await.map(StatementResult::Rows);
+            return self.run_query(text).await.map(StatementResult::Rows);
         }
         let read_only = || Error::other("the Postgres port is read-only; run this statement with `thalweg sql`").into();
         if sql_planner::is_change(&self.session.catalog.substitute_variables(text).map_err(Error::from)?) {
@@ -327,7 +327,7 @@ impl Client {
                 let columns =
                     columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect();
                 let rows = rows.iter().map(|row| row.iter().map(|cell| Datum::text(cell.as_str())).collect()).collect();
-                Ok(StatementResult::Rows(Table { columns, rows, tag: "SELECT" }))
+                Ok(StatementResult::Rows(ResultSet { columns, rows, tag: "SELECT" }))
             }
             StatementOutcome::Done(_) => Ok(StatementResult::CommandComplete("SET")),
             _ => Err(read_only()),
@@ -345,7 +345,7 @@ impl Client {
         if returns_no_rows {
             return Ok(None);
         }
-        if let Some((name, _)) = words.fetched() {
+        if let Some((name, _)) = words.parse_fetch() {
             return connection
                 .cursor_columns(&name)
                 .map_or_else(|| cursor_not_found(&name), |columns| Ok(Some(columns)));
@@ -354,7 +354,7 @@ impl Client {
             return Ok(Some(vec![Column { name, ty: PgType::TEXT }]));
         }
         if words.is_query() {
-            return self.columns(text).await.map(Some);
+            return self.result_columns(text).await.map(Some);
         }
         // Execute on a clone of the session, so that describing a statement has no side effects.
         match self.session.clone().execute(text).await? {

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::feed::QueryTimeouts;
 use crate::materialized::MaterializedTables;
 use crate::permissions::Authorizer;
-use crate::query_runner::Queries;
+use crate::query_runner::QueryRunner;
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineLink, Session};
 use crate::shared::{EngineRequest, EngineShared};
@@ -39,7 +39,7 @@ pub struct Engine {
 
 /// A handle for creating engine sessions on any thread.
 #[derive(Clone)]
-pub struct Entry {
+pub struct SessionFactory {
     shared: Arc<EngineShared>,
     requests: mpsc::Sender<EngineRequest>,
 }
@@ -58,9 +58,9 @@ impl Engine {
         let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
         options.client.channel.security = cluster.security.clone();
         options.shared_state_dir = Some(state_dir.clone());
-        let queries = Queries::for_engine(threads.spawner(), options);
+        let queries = QueryRunner::for_engine(threads.spawner(), options);
         let shared = Arc::new(EngineShared {
-            materialized: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
+            materialized_tables: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
             cluster,
@@ -75,12 +75,12 @@ impl Engine {
 
     /// Returns a handle for creating sessions on other threads.
     #[must_use]
-    pub fn entry(&self) -> Entry {
-        Entry { shared: Arc::clone(&self.shared), requests: self.requests.clone() }
+    pub fn session_factory(&self) -> SessionFactory {
+        SessionFactory { shared: Arc::clone(&self.shared), requests: self.requests.clone() }
     }
 }
 
-impl Entry {
+impl SessionFactory {
     /// Creates a session that uses `client`.
     #[must_use]
     pub fn session(&self, client: Client) -> Session {
@@ -111,7 +111,7 @@ impl Entry {
 async fn run_engine_loop(
     client: Client,
     shared: Arc<EngineShared>,
-    mut queries: Queries,
+    mut queries: QueryRunner,
     mut requests: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
 ) {
@@ -125,7 +125,7 @@ async fn run_engine_loop(
                 moved = positions.changed() => if moved.is_err() { break },
                 request = requests.recv() => {
                     let Some(request) = request else { break };
-                    let changed = statements.change(&request).await;
+                    let changed = statements.apply_statement(&request).await;
                     if changed.is_ok() {
                         reconcile_queries(&shared, &mut queries, &mut running).await;
                     }
@@ -144,7 +144,7 @@ async fn run_engine_loop(
         () = work => {}
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
-    if let Err(error) = queries.end().await {
+    if let Err(error) = queries.stop_all().await {
         tracing::info!(%error, "queries stopped with an error");
     }
 }
@@ -153,7 +153,7 @@ async fn run_engine_loop(
 /// `running` holds the definitions that were last applied.
 async fn reconcile_queries(
     shared: &EngineShared,
-    queries: &mut Queries,
+    queries: &mut QueryRunner,
     running: &mut BTreeMap<String, Arc<StoredQuery>>,
 ) {
     let stored = shared.stored_state().await;
@@ -168,7 +168,7 @@ async fn reconcile_queries(
             continue;
         }
         let is_steered = known.is_some_and(|known| known.with_paused(query.is_paused) == **query);
-        if is_steered && queries.has(id) {
+        if is_steered && queries.contains_query(id) {
             let action = if query.is_paused { QueryControl::Pause } else { QueryControl::Resume };
             if let Err(error) = queries.control(action, Some(id)).await {
                 tracing::warn!(%error, "failed to pause or resume query {id}");

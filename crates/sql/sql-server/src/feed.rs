@@ -7,7 +7,7 @@
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
 use record::RecordView;
-use sql_planner::{Event, Headers, Local, ReadFilter, ResultUpdate, TransientQuery, Value};
+use sql_planner::{Headers, LocalQueryRunner, ReadFilter, ResultUpdate, SourceRecord, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use types::Timestamp;
 const SAMPLES_PER_PARTITION: i64 = 50;
 
 /// Receives the rows of a transient query.
-pub trait Sink {
+pub trait RowSink {
     /// Accepts a row.
     ///
     /// # Errors
@@ -31,11 +31,11 @@ pub trait Sink {
     ///
     /// # Errors
     ///
-    /// Fails in the same cases as [`Sink::push`].
+    /// Fails in the same cases as [`RowSink::push`].
     fn flush(&mut self) -> impl Future<Output = Result<(), Error>>;
 
     /// Returns the number of rows accepted so far.
-    fn count(&self) -> usize;
+    fn row_count(&self) -> usize;
 }
 
 /// Timeouts for a transient query that is waiting for records.
@@ -59,7 +59,7 @@ struct PartitionReadState {
 }
 
 /// A record buffered for the timestamp-ordered merge.
-struct Owned {
+struct BufferedRecord {
     offset: i64,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
@@ -69,10 +69,10 @@ struct Owned {
 pub(crate) struct TransientQueryFeed<'a> {
     query: &'a Arc<TransientQuery>,
     consumer: Consumer,
-    local: Local,
+    local: LocalQueryRunner,
     partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
     partitions: Vec<PartitionReadState>,
-    group: PartitionGroup<usize, Owned>,
+    group: PartitionGroup<usize, BufferedRecord>,
     merges_by_timestamp: bool,
     results: Vec<ResultUpdate>,
 }
@@ -125,7 +125,7 @@ impl<'a> TransientQueryFeed<'a> {
         query: &'a Arc<TransientQuery>,
         starts_late: bool,
     ) -> Result<TransientQueryFeed<'a>, Error> {
-        let local = Local::new(query).map_err(Error::other)?;
+        let local = LocalQueryRunner::new(query).map_err(Error::other)?;
         // Read only committed records, because persistent queries write their results in transactions that may be
         // aborted.
         let isolation = Isolation::ReadCommitted;
@@ -135,7 +135,7 @@ impl<'a> TransientQueryFeed<'a> {
         let (topics, needs) = (query.topics(), query.read_filters());
         let needed = needs.first().filter(|_| needs.len() == 1 && !query.is_push);
         for name in &topics {
-            let Some(topic) = local.topic(name) else { continue };
+            let Some(topic) = local.topic_index(name) else { continue };
             for partition in client.refresh_topic(name, false).await?.partitions {
                 let partition = partition.partition;
                 let (start, end) = match needed {
@@ -170,10 +170,10 @@ impl<'a> TransientQueryFeed<'a> {
     }
 
     /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
-    pub(crate) async fn run(mut self, rows: &mut impl Sink, timeouts: QueryTimeouts) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
         let limit = self.query.limit().unwrap_or(usize::MAX);
         let is_immediate = self.query.can_stream_results();
-        while !(self.consumer.is_idle() || is_immediate && rows.count() >= limit) {
+        while !(self.consumer.is_idle() || is_immediate && rows.row_count() >= limit) {
             let silence_max =
                 if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
             let polled = match silence_max {
@@ -223,7 +223,7 @@ impl<'a> TransientQueryFeed<'a> {
                 group.add(
                     number,
                     record.timestamp,
-                    Owned { offset: record.offset.0, key, value, headers: headers_of(record) },
+                    BufferedRecord { offset: record.offset.0, key, value, headers: headers_of(record) },
                 );
                 return ControlFlow::Continue(());
             }
@@ -233,7 +233,7 @@ impl<'a> TransientQueryFeed<'a> {
             } else {
                 &no_headers
             };
-            let event = Event {
+            let event = SourceRecord {
                 partition: state.partition,
                 offset: record.offset.0,
                 timestamp: record.timestamp.0,
@@ -263,9 +263,9 @@ impl<'a> TransientQueryFeed<'a> {
             let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
             let state = &mut self.partitions[number];
             state.buffered_count -= 1;
-            let Owned { offset, key, value, headers } = &record;
+            let BufferedRecord { offset, key, value, headers } = &record;
             let (partition, key, value) = (state.partition, key.as_deref(), value.as_deref());
-            let event = Event { partition, offset: *offset, timestamp, key, value, headers };
+            let event = SourceRecord { partition, offset: *offset, timestamp, key, value, headers };
             let found = &mut self.results;
             self.local.process_event(state.topic, &event, &mut |result| found.push(result)).map_err(Error::other)?;
         }
@@ -289,10 +289,10 @@ async fn offset_range(client: &Client, topic: &str, partition: i32, needed: &Rea
     Ok((start.max(needed.offsets.start), end.min(needed.offsets.end)))
 }
 
-fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl Sink, limit: usize) -> Result<(), Error> {
+fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl RowSink, limit: usize) -> Result<(), Error> {
     for result in found.drain(..) {
         if let Some(row) = result.row
-            && rows.count() < limit
+            && rows.row_count() < limit
         {
             rows.push(&row.0)?;
         }

@@ -24,14 +24,14 @@ mod time;
 mod topics;
 
 pub use clients::{postgres_limits, serve_postgres};
-pub use engine::{Engine, Entry};
+pub use engine::{Engine, SessionFactory};
 pub use error::Error;
-pub use feed::{QueryTimeouts, Sink};
+pub use feed::{QueryTimeouts, RowSink};
 pub use permissions::{Authorizer, User};
-pub use query_runner::{Listed, Queries, State};
+pub use query_runner::{QueryRunner, QuerySummary, State};
 pub use registry::{BuiltInRegistry, RemoteRegistry};
 pub use rest::serve;
 pub use session::Session;
 pub use shared::CommandResult;
 pub use statements::read_stored_queries;
-pub use stored_state::{StoredQuery, TOPIC};
+pub use stored_state::{COMMAND_TOPIC, StoredQuery};

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 /// Maximum number of materialized tables. Once the limit is reached, lookups in any other table read that table's topic
 /// instead.
 const MAX_MATERIALIZED_TABLES: usize = 100;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 
@@ -31,7 +31,7 @@ pub(crate) struct MaterializedTables {
 }
 
 /// Subdirectory of the state directory that stores the local copies of materialized tables.
-const SUBDIR: &str = "copies";
+const TABLE_COPIES_SUBDIR: &str = "copies";
 
 impl MaterializedTables {
     /// Creates an empty set and deletes any copies left by an earlier process.
@@ -40,7 +40,7 @@ impl MaterializedTables {
         spawner: Spawner,
         stopped: watch::Receiver<bool>,
     ) -> Result<MaterializedTables, Error> {
-        state_dir.delete_state(SUBDIR)?;
+        state_dir.delete_state(TABLE_COPIES_SUBDIR)?;
         Ok(MaterializedTables { state_dir, spawner, tables: Mutex::default(), stopped })
     }
 
@@ -96,7 +96,7 @@ async fn materialize(
 ) {
     let mut hasher = DefaultHasher::new();
     table.declaration().hash(&mut hasher);
-    let (name, form) = (format!("{SUBDIR}/{:016x}", hasher.finish()), Arc::clone(&table));
+    let (name, form) = (format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish()), Arc::clone(&table));
     let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| form.canonical_key(key)).await;
     let copy = match copy {
         Ok(copy) => Arc::new(copy),
@@ -110,7 +110,7 @@ async fn materialize(
         loop {
             let Err(error) = copy.replicate(&client).await;
             tracing::warn!(%error, "failed to update the local copy of table {}; will retry", table.name);
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     };
     tokio::select! {

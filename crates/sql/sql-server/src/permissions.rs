@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::rest::{AclResource, RequiredPermission};
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, FormatError, PersistentQuery, SchemaToRegister, Schemas};
+use sql_planner::{Catalog, FormatError, PersistentQuery, SchemaLookup, SchemaToRegister};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -80,7 +80,7 @@ impl Permissions {
     /// schema registry.
     pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
         let state = self.schemas.state().map_err(|error| Error::Other(error.into()))?;
-        RequiredPermission::on_subject(&state, operation, subject)
+        RequiredPermission::for_subject(&state, operation, subject)
             .iter()
             .try_for_each(|needed| self.require_registry_permission(needed))
     }
@@ -96,7 +96,7 @@ impl Permissions {
     /// Limits `catalog` to the schemas that the user may read, and to the streams and tables whose topics the user may
     /// describe. Returns the names of the removed streams and tables.
     pub(crate) fn restrict(&self, catalog: &mut Catalog) -> BTreeSet<String> {
-        let schemas = UserSchemas { permissions: self.clone(), readable: Mutex::default() };
+        let schemas = UserSchemas { permissions: self.clone(), read_checks_by_id: Mutex::default() };
         *catalog = catalog.clone().with_schemas(Arc::new(schemas));
         let hidden =
             catalog.sources().filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
@@ -111,7 +111,7 @@ struct UserSchemas {
     permissions: Permissions,
     /// Cached result of the read permission check for each schema ID. The results are cached because a query looks up a
     /// schema for every record.
-    readable: Mutex<BTreeMap<i32, Result<(), FormatError>>>,
+    read_checks_by_id: Mutex<BTreeMap<i32, Result<(), FormatError>>>,
 }
 
 impl UserSchemas {
@@ -120,13 +120,13 @@ impl UserSchemas {
     }
 }
 
-impl Schemas for UserSchemas {
+impl SchemaLookup for UserSchemas {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         let Some(schema) = self.permissions.schemas.schema_by_id(id)? else { return Ok(None) };
-        let readable = match self.readable.lock().entry(id) {
+        let readable = match self.read_checks_by_id.lock().entry(id) {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(unknown) => {
-                let needed = RequiredPermission::on_resolved_schema(&self.permissions.schemas.state()?, id);
+                let needed = RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
                 let allowed = needed.iter().try_for_each(|needed| self.permissions.require_registry_permission(needed));
                 unknown.insert(Ok(allowed.map_err(|error| error.to_string())?)).clone()
             }

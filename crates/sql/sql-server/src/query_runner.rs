@@ -44,7 +44,7 @@ impl State {
 
 /// Summary of a query in this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct QuerySummary {
     /// The query ID.
     pub id: String,
     /// The current state.
@@ -85,7 +85,7 @@ struct RunningQuery {
 type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 
 /// The persistent queries of this process.
-pub struct Queries {
+pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
     /// Queries that could not be started, each with its application ID and error.
     start_failures: BTreeMap<String, (String, watch::Receiver<State>)>,
@@ -98,7 +98,7 @@ pub struct Queries {
     _threads: Option<QueryThreadPool>,
 }
 
-impl Queries {
+impl QueryRunner {
     /// Creates a query runner for a process without an engine. A failed query is passed to `on_failure` and stays stopped
     /// until it is resumed.
     ///
@@ -109,18 +109,18 @@ impl Queries {
         cluster: &Cluster,
         options: StreamsOptions,
         on_failure: impl Fn(&str, &Error) + Send + Sync + 'static,
-    ) -> Result<Queries, Error> {
+    ) -> Result<QueryRunner, Error> {
         let threads = QueryThreadPool::start(1, cluster).map_err(Error::other)?;
         let (running, start_failures, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
         let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
-        Ok(Queries { running, start_failures, options, report: on_failure, auto_restart, spawner, _threads })
+        Ok(QueryRunner { running, start_failures, options, report: on_failure, auto_restart, spawner, _threads })
     }
 
     /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
-    pub(crate) fn for_engine(spawner: Spawner, options: StreamsOptions) -> Queries {
+    pub(crate) fn for_engine(spawner: Spawner, options: StreamsOptions) -> QueryRunner {
         let on_failure = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
-        Queries {
+        QueryRunner {
             running,
             start_failures,
             options,
@@ -168,7 +168,7 @@ impl Queries {
 
     /// Returns whether a query with this ID has been started.
     #[must_use]
-    pub fn has(&self, id: &str) -> bool {
+    pub fn contains_query(&self, id: &str) -> bool {
         self.running.contains_key(id)
     }
 
@@ -211,7 +211,9 @@ impl Queries {
         }
         if let Some((application, _)) = self.start_failures.remove(id) {
             let options = self.options.clone();
-            self.spawner.spawn(move |client| async move { purge(client, &application, &options).await }).await;
+            self.spawner
+                .spawn(move |client| async move { purge_application(client, &application, &options).await })
+                .await;
         }
     }
 
@@ -226,8 +228,8 @@ impl Queries {
 
     /// Returns all queries, ordered by ID.
     #[must_use]
-    pub fn list(&self) -> Vec<Listed> {
-        let listed = |(id, running): (&String, &RunningQuery)| Listed {
+    pub fn list(&self) -> Vec<QuerySummary> {
+        let listed = |(id, running): (&String, &RunningQuery)| QuerySummary {
             id: id.clone(),
             state: running.state.borrow().clone(),
             into: running.query.into.name.clone(),
@@ -271,7 +273,7 @@ impl Queries {
     /// # Errors
     ///
     /// Fails if any query was in the failed state.
-    pub async fn end(&mut self) -> Result<(), Error> {
+    pub async fn stop_all(&mut self) -> Result<(), Error> {
         for running in self.running.values() {
             running.desired_state.send_replace(DesiredQueryState::Stop);
         }
@@ -328,7 +330,7 @@ impl PersistentQueryTask {
             pause = (pause * 2).min(MAX_BACKOFF);
         }
         if *self.desired_state.borrow() == DesiredQueryState::Terminate {
-            Box::pin(purge(client, &self.application, &self.options)).await;
+            Box::pin(purge_application(client, &self.application, &self.options)).await;
         }
     }
 
@@ -339,8 +341,8 @@ impl PersistentQueryTask {
         let (handle, mut revoked) = (app.handle(), None);
         let until = async {
             tokio::select! {
-                () = self.control(handle) => {}
-                error = self.revocation(), if self.author.is_some() => revoked = Some(error),
+                () = self.forward_control_requests(handle) => {}
+                error = self.wait_for_revocation(), if self.author.is_some() => revoked = Some(error),
             }
         };
         app.run_on_current_thread(client, until).await?;
@@ -353,7 +355,7 @@ impl PersistentQueryTask {
 
     /// Waits until the user who created the query loses a permission that the query needs, and returns the resulting
     /// error.
-    async fn revocation(&self) -> Error {
+    async fn wait_for_revocation(&self) -> Error {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
             if let Err(error) = self.authorize() {
@@ -364,7 +366,7 @@ impl PersistentQueryTask {
 
     /// Forwards pause and resume requests to the query's streams application. Returns when the query is asked to stop
     /// or terminate.
-    async fn control(&self, handle: Handle) {
+    async fn forward_control_requests(&self, handle: Handle) {
         let mut desired = self.desired_state.clone();
         loop {
             let state = match *desired.borrow_and_update() {
@@ -395,7 +397,7 @@ impl PersistentQueryTask {
 }
 
 /// Deletes the offsets, internal topics and local state of an application.
-async fn purge(client: Client, application: &str, options: &StreamsOptions) {
+async fn purge_application(client: Client, application: &str, options: &StreamsOptions) {
     // The reset can fail while other processes are still running the query. In that case, the last process to stop
     // deletes the offsets and topics.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {

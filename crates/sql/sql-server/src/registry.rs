@@ -9,7 +9,7 @@ pub use remote::RemoteRegistry;
 use schema_formats::Schema;
 use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
 use schema_registry::{Cluster, Follower};
-use sql_planner::{FormatError, SchemaToRegister, Schemas};
+use sql_planner::{FormatError, SchemaLookup, SchemaToRegister};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,16 +26,16 @@ const MAX_PARSED_SCHEMAS: usize = 1000;
 /// The built-in registry in the `_schemas` topic, loaded when a record first refers to a schema.
 pub struct BuiltInRegistry {
     follower: Follower,
-    cache: Mutex<Cache>,
+    cache: Mutex<ParsedSchemaCache>,
 }
 
 #[derive(Default)]
-struct Cache {
+struct ParsedSchemaCache {
     parsed: BTreeMap<i32, Arc<Schema>>,
     unknown: MissingSchemaIds,
 }
 
-impl Cache {
+impl ParsedSchemaCache {
     /// Returns a cached schema, or calls `fetch` to query the registry. Failures are not cached, so they are never
     /// mistaken for unknown IDs.
     fn get(
@@ -64,22 +64,22 @@ impl Cache {
 #[derive(Default)]
 struct MissingSchemaIds {
     ids: BTreeSet<i32>,
-    since: Option<Instant>,
+    last_cleared_at: Option<Instant>,
 }
 
 impl MissingSchemaIds {
     /// Returns whether to query the registry for the unknown schema `id`. Lookups are throttled per ID. With a shared
     /// throttle, if two schemas were registered in quick succession, records that use the second one would be skipped.
     fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
-        if self.since.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
-            *self = MissingSchemaIds { ids: BTreeSet::new(), since: Some(now) };
+        if self.last_cleared_at.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
+            *self = MissingSchemaIds { ids: BTreeSet::new(), last_cleared_at: Some(now) };
         }
         self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
     }
 }
 
 /// Builds the request that registers a schema or finds its existing ID.
-fn registration(schema: &SchemaToRegister) -> Change {
+fn registration_change(schema: &SchemaToRegister) -> Change {
     let new = NewSchema {
         text: schema.text.clone(),
         kind: Some(schema.kind.name().to_owned()),
@@ -103,7 +103,8 @@ impl Registrar<'_> {
     pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let registered = match self {
             Registrar::Cluster(client) => {
-                let changed = schema_registry::Schemas::open(client.clone()).change(registration(schema)).await;
+                let changed =
+                    schema_registry::SchemaStore::open(client.clone()).apply_change(registration_change(schema)).await;
                 changed.map(drop).map_err(|error| error.message)
             }
             Registrar::Remote(remote) => Ok(remote.register(schema)?),
@@ -118,7 +119,7 @@ impl Registrar<'_> {
     pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let latest = match self {
             Registrar::Cluster(client) => {
-                let state = schema_registry::Schemas::open(client.clone()).read().await;
+                let state = schema_registry::SchemaStore::open(client.clone()).read().await;
                 state
                     .map(|state| latest_id(&state, &schema.subject))
                     .map_err(|error| read_error_message(&error.message))
@@ -150,13 +151,13 @@ impl BuiltInRegistry {
     }
 }
 
-impl Schemas for BuiltInRegistry {
+impl SchemaLookup for BuiltInRegistry {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         self.cache.lock().get(id, || {
             let state = self.state()?;
             // The only possible error is an unknown ID.
             let Ok(version) = state.schema_by_id(id, None) else { return Ok(None) };
-            Ok(state.schema(version).map(Some).map_err(|error| error.message)?)
+            Ok(state.parse_version_schema(version).map(Some).map_err(|error| error.message)?)
         })
     }
 
@@ -168,7 +169,7 @@ impl Schemas for BuiltInRegistry {
         let state = self.state()?;
         // Plan the registration without applying it. The schema is already registered only if the plan succeeds and has
         // no records to write.
-        let known = state.plan_change(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
+        let known = state.plan_change(&registration_change(schema)).ok().filter(|decision| decision.records.is_empty());
         Ok(known.and_then(|decision| i32::try_from(decision.response.get("id")?.as_i64()?).ok()))
     }
 }

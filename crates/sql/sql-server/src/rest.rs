@@ -5,13 +5,13 @@
 mod entities;
 mod rows;
 
-use crate::engine::Entry;
+use crate::engine::SessionFactory;
 use crate::error::Error;
-use crate::feed::Sink;
+use crate::feed::RowSink;
 use crate::session::Session;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
-use rows::{RowOutputFormat, Rows};
+use rows::{RowOutputFormat, RowResponseWriter};
 use schema_registry::{AuthConfig, User, Users};
 use serde_json::{Value as Json, json};
 use sql_planner::{StatementOutcome, TransientQuery};
@@ -22,21 +22,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-const JSON: &str = "application/json";
+const JSON_CONTENT_TYPE: &str = "application/json";
 /// The ksqlDB error codes.
-const BAD_STATEMENT: u32 = 40001;
-const BAD_REQUEST: u32 = 40000;
-const NOT_FOUND: u32 = 40400;
-const FORBIDDEN: u32 = 40300;
-const FAILED: u32 = 50000;
+const ERROR_CODE_BAD_STATEMENT: u32 = 40001;
+const ERROR_CODE_BAD_REQUEST: u32 = 40000;
+const ERROR_CODE_NOT_FOUND: u32 = 40400;
+const ERROR_CODE_FORBIDDEN: u32 = 40300;
+const ERROR_CODE_SERVER_ERROR: u32 = 50000;
 /// The ksqlDB version whose API is implemented.
-const VERSION: &str = "0.29.0";
+const KSQLDB_API_VERSION: &str = "0.29.0";
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, entry: Entry, auth_config: AuthConfig) -> std::io::Error {
-    const SERVICE: &str = "thalweg-sql";
-    let users = Users::new(SERVICE, "Sql", auth_config, listener.is_public());
-    let client = schema_registry::connect(entry.cluster().clone(), SERVICE).await;
+pub async fn serve(listener: Listener, entry: SessionFactory, auth_config: AuthConfig) -> std::io::Error {
+    const SERVICE_NAME: &str = "thalweg-sql";
+    let users = Users::new(SERVICE_NAME, "Sql", auth_config, listener.is_public());
+    let client = schema_registry::connect(entry.cluster().clone(), SERVICE_NAME).await;
     let rest = Rc::new(SqlRestServer { users, client, entry, push_queries: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| handle_request(Rc::clone(&rest), request)).await
 }
@@ -44,7 +44,7 @@ pub async fn serve(listener: Listener, entry: Entry, auth_config: AuthConfig) ->
 struct SqlRestServer {
     users: Users,
     client: Client,
-    entry: Entry,
+    entry: SessionFactory,
     /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
     push_queries: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
     /// Number of push queries started so far, used to assign IDs.
@@ -72,7 +72,11 @@ impl RestError {
             Error::InvalidStatement(to_rest_error) => to_rest_error.with_source(statement).to_string(),
             other => other.to_string(),
         };
-        let (status, code) = if matches!(error, Error::Forbidden(_)) { (403, FORBIDDEN) } else { (400, BAD_STATEMENT) };
+        let (status, code) = if matches!(error, Error::Forbidden(_)) {
+            (403, ERROR_CODE_FORBIDDEN)
+        } else {
+            (400, ERROR_CODE_BAD_STATEMENT)
+        };
         let body = json!({
             "@type": "statement_error",
             "error_code": code,
@@ -91,7 +95,7 @@ impl From<RestError> for Response {
 }
 
 fn json_response(status: u16, body: &Json) -> Response {
-    Response { status, content_type: Some(JSON.to_owned()), body: Body::from(body.to_string()) }
+    Response { status, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body: Body::from(body.to_string()) }
 }
 
 async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Response {
@@ -99,7 +103,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         Ok(user) => user,
         Err(response) => return response,
     };
-    let body = match request.body().await {
+    let body = match request.read_body().await {
         Ok(body) => body,
         Err(rejected) => return rejected.into(),
     };
@@ -108,16 +112,16 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         ("GET", "" | "/info") => Ok(json_response(200, &rest.info())),
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
-        ("POST", "/query") => Rc::clone(&rest).query(caller, &body, RowOutputFormat::ObjectArray).await,
+        ("POST", "/query") => Rc::clone(&rest).stream_query(caller, &body, RowOutputFormat::ObjectArray).await,
         ("POST", "/query-stream") => {
-            let is_json = request.accept().is_some_and(|accept| accept.contains(JSON));
+            let is_json = request.accept_header().is_some_and(|accept| accept.contains(JSON_CONTENT_TYPE));
             let form = if is_json { RowOutputFormat::Array } else { RowOutputFormat::Lines };
-            Rc::clone(&rest).query(caller, &body, form).await
+            Rc::clone(&rest).stream_query(caller, &body, form).await
         }
-        ("POST", "/close-query") => rest.close(&caller, &body),
+        ("POST", "/close-query") => rest.close_query(&caller, &body),
         _ => {
             let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck";
-            Err(RestError::new(404, NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
+            Err(RestError::new(404, ERROR_CODE_NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
         }
     };
     result.unwrap_or_else(Response::from)
@@ -131,8 +135,8 @@ struct StatementRequestBody {
 }
 
 impl StatementRequestBody {
-    fn read(body: &[u8]) -> Result<StatementRequestBody, RestError> {
-        let bad_request = |reason: &str| RestError::new(400, BAD_REQUEST, reason);
+    fn parse(body: &[u8]) -> Result<StatementRequestBody, RestError> {
+        let bad_request = |reason: &str| RestError::new(400, ERROR_CODE_BAD_REQUEST, reason);
         let body: Json = serde_json::from_slice(body)
             .map_err(|error| bad_request(&format!("the request body is not valid JSON: {error}")))?;
         let first = |names: &[&str]| names.iter().map(|name| &body[*name]).find(|value| !value.is_null()).cloned();
@@ -146,13 +150,13 @@ impl StatementRequestBody {
         })
     }
 
-    fn set(&self, session: &mut Session) {
+    fn apply_to_session(&self, session: &mut Session) {
         let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         for (name, value) in self.settings.as_object().into_iter().flatten() {
-            session.catalog.set(name, &text(value));
+            session.catalog.set_property(name, &text(value));
         }
         for (name, value) in self.variables.as_object().into_iter().flatten() {
-            session.catalog.define(name, &text(value));
+            session.catalog.define_variable(name, &text(value));
         }
     }
 }
@@ -161,7 +165,7 @@ impl SqlRestServer {
     fn info(&self) -> Json {
         let cluster = self.client.metadata().cluster_id.clone().unwrap_or_default();
         json!({ "KsqlServerInfo": {
-            "version": VERSION,
+            "version": KSQLDB_API_VERSION,
             "kafkaClusterId": cluster,
             "ksqlServiceId": "thalweg",
             "serverStatus": "RUNNING",
@@ -191,13 +195,13 @@ impl SqlRestServer {
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
     async fn execute_statements(&self, caller: &RestCaller, body: &[u8]) -> Result<Response, RestError> {
-        let request = StatementRequestBody::read(body)?;
+        let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(caller);
-        request.set(&mut session);
+        request.apply_to_session(&mut session);
         let mut done = Vec::new();
         for (_, statement) in sql_planner::split_statements(&request.statement) {
             let statement = statement.trim();
-            match run(&mut session, statement).await {
+            match run_statement(&mut session, statement).await {
                 Ok(entity) => done.extend(entity),
                 Err(error) => return Err(RestError::for_statement(&error, statement, done)),
             }
@@ -206,22 +210,22 @@ impl SqlRestServer {
     }
 
     /// Handles `POST /query` and `POST /query-stream`: streams the rows of one query.
-    async fn query(
+    async fn stream_query(
         self: Rc<Self>,
         caller: RestCaller,
         body: &[u8],
         form: RowOutputFormat,
     ) -> Result<Response, RestError> {
-        let request = StatementRequestBody::read(body)?;
+        let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(&caller);
-        request.set(&mut session);
+        request.apply_to_session(&mut session);
         let to_rest_error = |error: &Error| RestError::for_statement(error, &request.statement, Vec::new());
         match session.execute(&request.statement).await.map_err(|error| to_rest_error(&error))? {
             StatementOutcome::Transient(query) => {
                 self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
             }
             StatementOutcome::Row { columns, row } => {
-                let (mut rows, response) = Rows::new(form, &columns, None);
+                let (mut rows, response) = RowResponseWriter::new(form, &columns, None);
                 rows.push_row(&row);
                 rows.end(None).await.map_err(|error| to_rest_error(&error))?;
                 Ok(response)
@@ -252,7 +256,7 @@ impl SqlRestServer {
             self.queries.set(self.queries.get() + 1);
             format!("transient_{}", self.queries.get())
         });
-        let (mut rows, response) = Rows::new(form, &query.columns, id.as_deref());
+        let (mut rows, response) = RowResponseWriter::new(form, &query.columns, id.as_deref());
         let (started_tx, started_rx) = oneshot::channel();
         rows.notify_on_start(started_tx);
         let (close, closed) = oneshot::channel::<()>();
@@ -268,7 +272,7 @@ impl SqlRestServer {
                 () = disconnected => Err(Error::Disconnected),
                 _ = closed, if id.is_some() => Ok(()),
             };
-            let limit_reached = query.is_push && query.limit().is_some_and(|limit| rows.count() >= limit);
+            let limit_reached = query.is_push && query.limit().is_some_and(|limit| rows.row_count() >= limit);
             if let Err(error) = rows.finish(result, limit_reached).await {
                 tracing::debug!(%error, "the client of a query disconnected");
             }
@@ -283,22 +287,22 @@ impl SqlRestServer {
     }
 
     /// Handles `POST /close-query`: terminates a push query.
-    fn close(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, RestError> {
+    fn close_query(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, RestError> {
         let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| {
-            RestError::new(400, BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")
+            RestError::new(400, ERROR_CODE_BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")
         })?;
         match self.push_queries.borrow_mut().remove(&(user.to_string(), id.clone())) {
             Some(_) => Ok(json_response(200, &json!({}))),
-            None => Err(RestError::new(400, BAD_REQUEST, format!("query {id} is not running"))),
+            None => Err(RestError::new(400, ERROR_CODE_BAD_REQUEST, format!("query {id} is not running"))),
         }
     }
 }
 
 /// Runs one statement for `/ksql`. Returns `None` if it has no response entity.
-async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
+async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
     if sql_planner::is_change(statement) {
-        return Ok(Some(entities::command_entity(&session.change(statement).await?, statement)));
+        return Ok(Some(entities::command_entity(&session.submit_command(statement).await?, statement)));
     }
     match session.execute(statement).await? {
         StatementOutcome::Insert(record) => session.insert(record).await.map(|()| None),

@@ -1,7 +1,7 @@
 //! SQL sessions: execute one user's statements in order and run transient queries.
 
 use crate::error::Error;
-use crate::feed::{self, QueryTimeouts, Sink, TransientQueryFeed};
+use crate::feed::{self, QueryTimeouts, RowSink, TransientQueryFeed};
 use crate::materialized::MaterializedTables;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::query_runner::State;
@@ -9,12 +9,12 @@ use crate::registry::{Registrar, RemoteRegistry};
 use crate::shared::{CommandResult, EngineRequest, EngineShared};
 use crate::stored_state::{StoredQuery, StoredState};
 use crate::time::now_millis;
-use crate::topics::Topics;
+use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
 use sql_planner::{
-    Catalog, Event, Headers, InsertedRecord, Local, PersistentQuery, ReadFilter, Source, StatementOutcome,
-    TopicSettings, TransientQuery, Value,
+    Catalog, Headers, InsertedRecord, LocalQueryRunner, PersistentQuery, ReadFilter, Source, SourceRecord,
+    StatementOutcome, TopicSettings, TransientQuery, Value,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -71,9 +71,9 @@ impl Session {
         Session { catalog: self.catalog.with_schemas(registry.clone()), registry: Some(registry), ..self }
     }
 
-    fn topics(&self) -> Topics<'_> {
+    fn topics(&self) -> TopicPreparer<'_> {
         let registrar = self.registry.as_deref().map_or(Registrar::Cluster(&self.client), Registrar::Remote);
-        Topics { client: &self.client, registrar, permissions: self.permissions.as_ref() }
+        TopicPreparer { client: &self.client, registrar, permissions: self.permissions.as_ref() }
     }
 
     pub(crate) fn for_engine(client: Client, catalog: Catalog, timeouts: QueryTimeouts, engine: EngineLink) -> Session {
@@ -99,7 +99,7 @@ impl Session {
         self.refresh().await;
         loop {
             match self.catalog.execute(statement) {
-                Err(error) => match &error.missing_source {
+                Err(error) => match &error.missing_source_name {
                     Some(name)
                         if infer_stream(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? => {}
                     _ => return Err(error.into()),
@@ -149,7 +149,7 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the statement is rejected or the session has no engine.
-    pub async fn change(&self, statement: &str) -> Result<CommandResult, Error> {
+    pub async fn submit_command(&self, statement: &str) -> Result<CommandResult, Error> {
         let stopping = || Error::other("the engine is stopping");
         let engine = self.engine.as_ref().ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
         let (reply, reply_rx) = oneshot::channel();
@@ -164,31 +164,31 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the topics cannot be read or the sink stops accepting rows.
-    pub async fn run_query(&self, query: &Arc<TransientQuery>, rows: &mut impl Sink) -> Result<(), Error> {
+    pub async fn run_query(&self, query: &Arc<TransientQuery>, rows: &mut impl RowSink) -> Result<(), Error> {
         self.authorize(query)?;
-        self.run_resolved_query(&self.close(query).await?, rows).await
+        self.run_resolved_query(&self.resolve_subqueries(query).await?, rows).await
     }
 
     /// Evaluates the subqueries of a query and substitutes their rows.
-    fn close<'a>(
+    fn resolve_subqueries<'a>(
         &'a self,
         query: &'a Arc<TransientQuery>,
     ) -> Pin<Box<dyn Future<Output = Result<Arc<TransientQuery>, Error>> + 'a>> {
         Box::pin(async move {
-            if query.inner().is_empty() {
+            if query.subqueries().is_empty() {
                 return Ok(Arc::clone(query));
             }
             let mut known = Vec::new();
-            for inner in query.inner() {
+            for inner in query.subqueries() {
                 let mut rows = SubqueryRows(Vec::new());
-                self.run_resolved_query(&self.close(inner).await?, &mut rows).await?;
+                self.run_resolved_query(&self.resolve_subqueries(inner).await?, &mut rows).await?;
                 known.push(rows.0);
             }
             Ok(Arc::new(query.with_subquery_results(known)?))
         })
     }
 
-    async fn run_resolved_query(&self, query: &Arc<TransientQuery>, rows: &mut impl Sink) -> Result<(), Error> {
+    async fn run_resolved_query(&self, query: &Arc<TransientQuery>, rows: &mut impl RowSink) -> Result<(), Error> {
         if let Some((copy, needed)) = self.materialized_table_for(query).await? {
             lookup_key(query, &needed, &copy, rows)?;
         } else {
@@ -209,7 +209,7 @@ impl Session {
         if needed.keys.is_none() || !table.is_table || table.has_headers() {
             return Ok(None);
         }
-        let copies: &MaterializedTables = &engine.shared.materialized;
+        let copies: &MaterializedTables = &engine.shared.materialized_tables;
         Ok(copies.get_or_materialize(table).await?.map(|copy| (copy, needed.clone())))
     }
 
@@ -233,7 +233,7 @@ impl Session {
         let samples: Vec<sql_planner::Sample<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
         session.catalog.infer_stream(topic, topic, &samples)?;
-        session.catalog.set("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
+        session.catalog.set_property("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
         match session.catalog.execute(&query)? {
@@ -286,7 +286,7 @@ impl Session {
 /// Collects the rows of a subquery.
 struct SubqueryRows(Vec<Vec<Value>>);
 
-impl Sink for SubqueryRows {
+impl RowSink for SubqueryRows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
             return Err(Error::other(format!(
@@ -301,7 +301,7 @@ impl Sink for SubqueryRows {
         Ok(())
     }
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.0.len()
     }
 }
@@ -344,13 +344,13 @@ fn lookup_key(
     query: &Arc<TransientQuery>,
     needed: &ReadFilter,
     copy: &TableReplica,
-    rows: &mut impl Sink,
+    rows: &mut impl RowSink,
 ) -> Result<(), Error> {
-    let mut local = Local::new(query).map_err(Error::other)?;
-    let topic = local.topic(&needed.source.topic).expect("the query should read this topic");
+    let mut local = LocalQueryRunner::new(query).map_err(Error::other)?;
+    let topic = local.topic_index(&needed.source.topic).expect("the query should read this topic");
     let (mut found, headers) = (Vec::new(), Headers::default());
     let mut take = |row: &TableRow| {
-        let event = Event {
+        let event = SourceRecord {
             partition: row.partition,
             offset: row.offset,
             timestamp: row.timestamp,

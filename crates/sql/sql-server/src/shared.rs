@@ -8,7 +8,7 @@ use crate::registry::BuiltInRegistry;
 use crate::stored_state::{StoredQuery, StoredState};
 use parking_lot::Mutex;
 use schema_registry::Cluster;
-use sql_planner::{Catalog, Schemas};
+use sql_planner::{Catalog, SchemaLookup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
@@ -38,7 +38,7 @@ pub struct CommandResult {
 /// Engine state shared by all threads.
 pub(crate) struct EngineShared {
     pub(crate) cluster: Cluster,
-    pub(crate) materialized: MaterializedTables,
+    pub(crate) materialized_tables: MaterializedTables,
     pub(crate) registry: Arc<BuiltInRegistry>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
     /// The SQL state built by replaying the command topic. `None` until the topic has been loaded.
@@ -47,8 +47,8 @@ pub(crate) struct EngineShared {
 }
 
 impl EngineShared {
-    pub(crate) fn schemas(&self) -> Arc<dyn Schemas> {
-        Arc::clone(&self.registry) as Arc<dyn Schemas>
+    pub(crate) fn schemas(&self) -> Arc<dyn SchemaLookup> {
+        Arc::clone(&self.registry) as Arc<dyn SchemaLookup>
     }
 
     /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
@@ -56,8 +56,8 @@ impl EngineShared {
         Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registry) })
     }
 
-    pub(crate) fn publish(&self, stored: &StoredState) {
-        self.materialized
+    pub(crate) fn publish_state(&self, stored: &StoredState) {
+        self.materialized_tables
             .retain(|declaration| stored.catalog.sources().any(|source| source.declaration() == declaration));
         self.stored_state.send_replace(Some(Arc::new(stored.clone())));
     }

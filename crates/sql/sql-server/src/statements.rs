@@ -8,7 +8,7 @@ mod plan_change;
 
 use crate::error::Error;
 use crate::shared::{CommandResult, EngineRequest, EngineShared};
-use crate::stored_state::{Record, StoredQuery, StoredState, TOPIC};
+use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
 use client::{
     Admin, Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState, StateTopic,
@@ -31,16 +31,16 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
 
 /// The reason why a change was not applied.
-enum Failed {
+enum ChangeFailure {
     /// A permanent failure.
     Permanent(Error),
     /// A retriable failure: another engine fenced this one, or the cluster was unavailable.
     Retriable(Error),
 }
 
-impl<E: Into<Error>> From<E> for Failed {
-    fn from(error: E) -> Failed {
-        Failed::Permanent(error.into())
+impl<E: Into<Error>> From<E> for ChangeFailure {
+    fn from(error: E) -> ChangeFailure {
+        ChangeFailure::Permanent(error.into())
     }
 }
 
@@ -56,7 +56,7 @@ impl CommandTopic {
     pub(crate) fn new(client: Client, shared: Arc<EngineShared>) -> Rc<CommandTopic> {
         Rc::new(CommandTopic {
             state: RefCell::new(StoredState::new(shared.schemas())),
-            log: StateTopic::new(client, TOPIC),
+            log: StateTopic::new(client, COMMAND_TOPIC),
             shared,
             producer: RefCell::default(),
         })
@@ -73,26 +73,28 @@ impl CommandTopic {
         self.log.replay_forever(&*self).await;
     }
 
-    async fn wait_for_offset(&self, end: i64) -> Result<(), Failed> {
+    async fn wait_for_offset(&self, end: i64) -> Result<(), ChangeFailure> {
         let late = || {
-            Failed::Permanent(Error::other(format!("timed out reading {TOPIC}; check the server log and try again")))
+            ChangeFailure::Permanent(Error::other(format!(
+                "timed out reading {COMMAND_TOPIC}; check the server log and try again"
+            )))
         };
         self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
     /// Applies a statement, retrying until the timeout if it is interrupted.
-    pub(crate) async fn change(&self, request: &EngineRequest) -> Result<CommandResult, Error> {
+    pub(crate) async fn apply_statement(&self, request: &EngineRequest) -> Result<CommandResult, Error> {
         let deadline = Instant::now() + STATEMENT_TIMEOUT;
         let mut unsure = None;
         loop {
             match self.try_apply(request, &mut unsure).await {
                 Ok(changed) => return Ok(changed),
-                Err(Failed::Retriable(error)) if Instant::now() < deadline => {
+                Err(ChangeFailure::Retriable(error)) if Instant::now() < deadline => {
                     tracing::debug!(%error, "statement interrupted; retrying");
                     self.producer.replace(None);
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Err(Failed::Permanent(error) | Failed::Retriable(error)) => return Err(error),
+                Err(ChangeFailure::Permanent(error) | ChangeFailure::Retriable(error)) => return Err(error),
             }
         }
     }
@@ -103,10 +105,10 @@ impl CommandTopic {
         &self,
         request: &EngineRequest,
         unsure: &mut Option<(i64, CommandResult)>,
-    ) -> Result<CommandResult, Failed> {
+    ) -> Result<CommandResult, ChangeFailure> {
         self.wait_for_offset(0).await?;
-        let producer = self.acquire_producer().await.map_err(|error| Failed::Retriable(error.into()))?;
-        let end = self.log.end().await.map_err(|error| Failed::Retriable(error.into()))?;
+        let producer = self.acquire_producer().await.map_err(|error| ChangeFailure::Retriable(error.into()))?;
+        let end = self.log.end().await.map_err(|error| ChangeFailure::Retriable(error.into()))?;
         self.wait_for_offset(end).await?;
         if let Some((offset, result)) = unsure.take()
             && self.log.has(offset)
@@ -116,8 +118,9 @@ impl CommandTopic {
         let stored = self.state.borrow().clone();
         let PlannedChange { records, result, topic_to_delete } = self.plan_change(&stored, request, end).await?;
         if !records.is_empty() {
-            let written = write(&producer, &records, |offset| *unsure = Some((offset, result.clone()))).await;
-            let last = written.map_err(|error| Failed::Retriable(error.into()))?;
+            let written =
+                write_in_transaction(&producer, &records, |offset| *unsure = Some((offset, result.clone()))).await;
+            let last = written.map_err(|error| ChangeFailure::Retriable(error.into()))?;
             self.wait_for_offset(last + 1).await?;
         }
         if let Some(topic) = topic_to_delete {
@@ -161,13 +164,17 @@ impl ReplayState for CommandTopic {
     }
 
     fn on_caught_up(&self) {
-        self.shared.publish(&self.state.borrow());
+        self.shared.publish_state(&self.state.borrow());
     }
 }
 
 /// Writes records in one transaction and returns the offset of the last one. Calls `sent` with that offset before
 /// committing.
-async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) -> Result<i64, client::Error> {
+async fn write_in_transaction(
+    producer: &Producer,
+    records: &[CommandRecord],
+    sent: impl FnOnce(i64),
+) -> Result<i64, client::Error> {
     producer.begin_transaction()?;
     let mut last = None;
     for (key, value) in records {
@@ -178,7 +185,7 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
             timestamp_ms: now_millis(),
             ..ProducerRecord::default()
         };
-        last = Some(producer.send(TOPIC, &record).await?);
+        last = Some(producer.send(COMMAND_TOPIC, &record).await?);
     }
     producer.flush().await?;
     let last = last.expect("there should be at least one record").wait().await?.offset;
@@ -205,6 +212,6 @@ pub async fn read_stored_queries(client: &Client) -> Result<Vec<StoredQuery>, cl
             ControlFlow::Continue(())
         })
     };
-    read_state(client, TOPIC, &mut take).await?;
+    read_state(client, COMMAND_TOPIC, &mut take).await?;
     Ok(queries.into_values().collect())
 }

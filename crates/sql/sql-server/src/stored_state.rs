@@ -12,18 +12,18 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, PersistentQuery, Schemas, StatementOutcome};
+use sql_planner::{Catalog, PersistentQuery, SchemaLookup, StatementOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Name of the command topic, which stores the cluster's SQL statements.
-pub const TOPIC: &str = "_thalweg_sql";
+pub const COMMAND_TOPIC: &str = "_thalweg_sql";
 
 /// Maximum combined size of a record's key and value. Keeps its batch below the default `max.message.bytes`.
 const RECORD_BYTES_MAX: usize = 1_000_000;
 
 /// The key and value of a command topic record. A value of `None` is a tombstone.
-pub(crate) type Record = (String, Option<String>);
+pub(crate) type CommandRecord = (String, Option<String>);
 
 /// The stored definition of a persistent query, which runs until it is terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,12 +99,12 @@ impl StoredQuery {
     /// # Errors
     ///
     /// Fails if this engine version cannot plan the statement or would use a different state layout.
-    pub(crate) fn plan(&self, schemas: &Arc<dyn Schemas>) -> Result<Arc<PersistentQuery>, Error> {
+    pub(crate) fn plan(&self, schemas: &Arc<dyn SchemaLookup>) -> Result<Arc<PersistentQuery>, Error> {
         let mut catalog = Catalog::new(now_millis).with_schemas(Arc::clone(schemas));
         for declaration in &self.declarations {
             catalog.restore(declaration)?;
         }
-        self.settings.iter().for_each(|(name, value)| catalog.set(name, value));
+        self.settings.iter().for_each(|(name, value)| catalog.set_property(name, value));
         let StatementOutcome::Persistent(query) = catalog.restore(&self.statement)? else {
             return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
         };
@@ -135,7 +135,7 @@ impl StoredQuery {
         &self.settings
     }
 
-    pub(crate) fn record(&self) -> Record {
+    pub(crate) fn to_record(&self) -> CommandRecord {
         let value = serde_json::to_string(self).expect("strings should serialize to JSON");
         (format!("query/{}", self.id), Some(value))
     }
@@ -153,7 +153,7 @@ pub(crate) struct StoredState {
 }
 
 impl StoredState {
-    pub(crate) fn new(schemas: Arc<dyn Schemas>) -> StoredState {
+    pub(crate) fn new(schemas: Arc<dyn SchemaLookup>) -> StoredState {
         let catalog = Catalog::new(now_millis).with_schemas(schemas);
         StoredState { catalog, queries: BTreeMap::new(), owners: BTreeMap::new(), record_sizes: BTreeMap::new() }
     }
@@ -186,16 +186,18 @@ impl StoredState {
     /// # Errors
     ///
     /// Returns an error if a record is too large to store, or could not be loaded after being stored.
-    pub(crate) fn with_records(&self, records: &[Record]) -> Result<StoredState, Error> {
+    pub(crate) fn with_records(&self, records: &[CommandRecord]) -> Result<StoredState, Error> {
         let mut next = self.clone();
         for (key, value) in records {
             let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
                 bytes if bytes > RECORD_BYTES_MAX => {
                     Err(format!("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"))
                 }
-                _ => next.load(key, value.as_deref()),
+                _ => next.load_record(key, value.as_deref()),
             };
-            loaded.map_err(|reason| Error::other(format!("this statement cannot be stored in {TOPIC}: {reason}")))?;
+            loaded.map_err(|reason| {
+                Error::other(format!("this statement cannot be stored in {COMMAND_TOPIC}: {reason}"))
+            })?;
         }
         Ok(next)
     }
@@ -205,12 +207,12 @@ impl StoredState {
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         let (key, value) = (text(key), value.map(text));
-        if let Err(reason) = self.load(key, value) {
-            tracing::warn!("skipping record {key} of {TOPIC}: {reason}");
+        if let Err(reason) = self.load_record(key, value) {
+            tracing::warn!("skipping record {key} of {COMMAND_TOPIC}: {reason}");
         }
     }
 
-    fn load(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
+    fn load_record(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
         match value {
             Some(value) => self.record_sizes.insert(key.to_owned(), key.len() + value.len()),
             None => self.record_sizes.remove(key),
@@ -218,11 +220,11 @@ impl StoredState {
         match key.split_once('/') {
             Some(("source", name)) => {
                 self.catalog.remove_source(name);
-                self.declare(value)
+                self.apply_declaration(value)
             }
             Some(("type", name)) => {
                 self.catalog.remove_type(name);
-                self.declare(value)
+                self.apply_declaration(value)
             }
             Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose() {
                 Ok(Some(query)) => {
@@ -246,7 +248,7 @@ impl StoredState {
         }
     }
 
-    fn declare(&mut self, declaration: Option<&str>) -> Result<(), String> {
+    fn apply_declaration(&mut self, declaration: Option<&str>) -> Result<(), String> {
         match declaration {
             Some(declaration) => self.catalog.restore(declaration).map(drop).map_err(|error| error.to_string()),
             None => Ok(()),
@@ -255,7 +257,7 @@ impl StoredState {
 }
 
 /// Returns the records that turn the declarations of `before` into those of `after`.
-pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<Record> {
+pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandRecord> {
     let all = |catalog: &Catalog| -> BTreeMap<String, String> {
         let types = catalog.types().map(|(name, declaration)| (format!("type/{name}"), declaration));
         let sources = catalog.sources().map(|source| (format!("source/{}", source.name), source.declaration()));
@@ -271,17 +273,18 @@ pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<Record> {
 mod tests {
     use super::{NewQueryIdentity, StoredQuery, StoredState, diff_records};
     use crate::time::now_millis;
-    use sql_planner::{Catalog, Schemas, StatementOutcome, TestRegistry};
+    use sql_planner::{Catalog, SchemaLookup, StatementOutcome, TestRegistry};
     use std::sync::Arc;
 
-    const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
+    const CREATE_RIDES_STREAM: &str =
+        "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
     /// A stored query must rebuild the same plan after its source is altered and a type it uses is dropped. The test
     /// also replays the records in reverse, because compaction means that no order between different keys can be
     /// assumed.
     #[test]
     fn stored_query_keeps_its_plan_after_source_is_altered_and_type_is_dropped() {
-        let schemas: Arc<dyn Schemas> = Arc::new(TestRegistry::default());
+        let schemas: Arc<dyn SchemaLookup> = Arc::new(TestRegistry::default());
         let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
         let run = |catalog: &mut Catalog, statement: &str| {
             let before = catalog.clone();
@@ -290,7 +293,7 @@ mod tests {
             (diff_records(&before, catalog), outcome)
         };
         records.extend(run(&mut catalog, "CREATE TYPE p AS STRUCT<x DOUBLE, y DOUBLE>").0);
-        records.extend(run(&mut catalog, RIDES).0);
+        records.extend(run(&mut catalog, CREATE_RIDES_STREAM).0);
         let statement =
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (changes, outcome) = run(&mut catalog, statement);
@@ -299,7 +302,7 @@ mod tests {
             NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
         let stored =
             StoredQuery::new(beginning, statement, &query, &catalog).expect("the query definition should be created");
-        records.extend(changes.into_iter().chain([stored.record()]));
+        records.extend(changes.into_iter().chain([stored.to_record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
         let mut state = StoredState::new(Arc::clone(&schemas));

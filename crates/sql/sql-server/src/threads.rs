@@ -21,9 +21,9 @@ type Job = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Spawns jobs on the thread pool.
 #[derive(Clone)]
-pub(crate) struct Spawner(Arc<Vec<Queue>>);
+pub(crate) struct Spawner(Arc<Vec<WorkerQueue>>);
 
-struct Queue {
+struct WorkerQueue {
     jobs: mpsc::Sender<Job>,
     /// Number of unfinished jobs on this thread.
     count: Arc<AtomicUsize>,
@@ -32,25 +32,25 @@ struct Queue {
 impl Spawner {
     /// Runs a future on the least loaded thread, passing it that thread's client.
     pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
-        let (jobs, job) = self.queue(job);
+        let (jobs, job) = self.prepare_job(job);
         // Sending fails only during shutdown, when it is fine to drop the job.
         let _ = jobs.send(job).await;
     }
 
     /// Spawns a job without waiting for queue space. Intended for the first job of a new pool.
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
-        let (jobs, job) = self.queue(job);
+        let (jobs, job) = self.prepare_job(job);
         if jobs.try_send(job).is_err() {
             tracing::error!("failed to submit an initial job: the query thread's queue is full");
         }
     }
 
-    fn queue<F: Future<Output = ()> + 'static>(
+    fn prepare_job<F: Future<Output = ()> + 'static>(
         &self,
         job: impl FnOnce(Client) -> F + Send + 'static,
     ) -> (&mpsc::Sender<Job>, Job) {
         let least = self.0.iter().min_by_key(|queue| queue.count.load(Ordering::Relaxed));
-        let Queue { jobs, count } = least.expect("there is at least one thread");
+        let WorkerQueue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
         let done = JobGuard(Arc::clone(count));
         let job = move |client: Client| -> Pin<Box<dyn Future<Output = ()>>> {
@@ -75,23 +75,23 @@ impl Drop for JobGuard {
 /// The thread pool. Dropping it stops and joins the threads.
 pub(crate) struct QueryThreadPool {
     spawner: Spawner,
-    stop: watch::Sender<bool>,
+    stop_tx: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl QueryThreadPool {
     pub(crate) fn start(count: usize, cluster: &Cluster) -> std::io::Result<QueryThreadPool> {
-        let stop = watch::Sender::new(false);
+        let stop_tx = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
             let (jobs, waiting) = mpsc::channel(MAX_QUEUED_JOBS);
-            queues.push(Queue { jobs, count: Arc::default() });
+            queues.push(WorkerQueue { jobs, count: Arc::default() });
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (cluster, stopped) = (cluster.clone(), stop.subscribe());
-            let work = move || LocalSet::new().block_on(&runtime, run(cluster, waiting, stopped));
+            let (cluster, stopped) = (cluster.clone(), stop_tx.subscribe());
+            let work = move || LocalSet::new().block_on(&runtime, run_worker(cluster, waiting, stopped));
             threads.push(std::thread::Builder::new().name("queries".to_owned()).spawn(work)?);
         }
-        Ok(QueryThreadPool { spawner: Spawner(Arc::new(queues)), stop, threads })
+        Ok(QueryThreadPool { spawner: Spawner(Arc::new(queues)), stop_tx, threads })
     }
 
     pub(crate) fn spawner(&self) -> Spawner {
@@ -100,13 +100,13 @@ impl QueryThreadPool {
 
     /// Returns a receiver that becomes true when the threads must stop.
     pub(crate) fn stop_signal(&self) -> watch::Receiver<bool> {
-        self.stop.subscribe()
+        self.stop_tx.subscribe()
     }
 }
 
 impl Drop for QueryThreadPool {
     fn drop(&mut self) {
-        self.stop.send_replace(true);
+        self.stop_tx.send_replace(true);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a query thread panicked");
@@ -116,13 +116,13 @@ impl Drop for QueryThreadPool {
 }
 
 /// Returns connection options that close broker connections when their queries are idle.
-fn channel() -> ChannelOptions {
+fn channel_options() -> ChannelOptions {
     ChannelOptions { client_id: "thalweg-sql".to_owned(), idle_max: Some(IDLE_MAX), ..ChannelOptions::default() }
 }
 
-async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
+async fn run_worker(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
     let client = tokio::select! {
-        client = schema_registry::connect_with(cluster, channel()) => client,
+        client = schema_registry::connect_with(cluster, channel_options()) => client,
         _ = stop.wait_for(|stop| *stop) => return,
     };
     let mut working = JoinSet::new();
@@ -132,13 +132,13 @@ async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::R
                 Some(job) => drop(working.spawn_local(job(client.clone()))),
                 None => break,
             },
-            Some(ended) = working.join_next() => report(ended),
+            Some(ended) = working.join_next() => log_job_failure(ended),
             _ = stop.wait_for(|stop| *stop) => break,
         }
     }
     let rest = async {
         while let Some(ended) = working.join_next().await {
-            report(ended);
+            log_job_failure(ended);
         }
     };
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, rest).await.is_err() {
@@ -146,7 +146,7 @@ async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::R
     }
 }
 
-fn report(ended: Result<(), tokio::task::JoinError>) {
+fn log_job_failure(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
         tracing::error!(%error, "a query task panicked");
     }

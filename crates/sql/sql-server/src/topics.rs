@@ -8,7 +8,7 @@ use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
 use sql_planner::{PersistentQuery, Source, TopicSettings};
 
 /// Prepares topics for statements.
-pub(crate) struct Topics<'a> {
+pub(crate) struct TopicPreparer<'a> {
     pub(crate) client: &'a Client,
     pub(crate) registrar: Registrar<'a>,
     /// The permissions to check before each topic operation. Set when `client` is not authenticated as the user, so the
@@ -16,7 +16,7 @@ pub(crate) struct Topics<'a> {
     pub(crate) permissions: Option<&'a Permissions>,
 }
 
-impl Topics<'_> {
+impl TopicPreparer<'_> {
     /// Prepares the topic of `CREATE STREAM` or `CREATE TABLE`. Without `PARTITIONS` it must exist already.
     pub(crate) async fn prepare_source_topic(&self, source: &Source) -> Result<(), Error> {
         let (name, is_owned) = (&source.topic, source.topic_settings.partitions.is_some());

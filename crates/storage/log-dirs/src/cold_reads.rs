@@ -27,11 +27,11 @@ struct PrefetchRange {
     len: usize,
     /// Signals that the range has been read from disk. The waiting connection holds a reference to this `Notify` until
     /// it has sent the range, which prevents the range from being evicted.
-    done: Arc<Notify>,
+    read_completed: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct PrefetchQueue {
     ranges: VecDeque<PrefetchRange>,
     is_closed: bool,
 }
@@ -46,7 +46,7 @@ struct PrefetchedRanges {
 /// Queue of file ranges waiting to be read from disk.
 #[derive(Default)]
 pub struct ColdReads {
-    queue: Mutex<Queue>,
+    queue: Mutex<PrefetchQueue>,
     wakeup: Condvar,
     prefetched: Mutex<PrefetchedRanges>,
 }
@@ -71,7 +71,7 @@ impl ColdReads {
     /// which case the connection reads the range itself.
     pub fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let done = Arc::new(Notify::new());
-        let range = PrefetchRange { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
+        let range = PrefetchRange { file: Arc::clone(file), position, len, read_completed: Arc::clone(&done) };
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return None;
@@ -88,21 +88,21 @@ impl ColdReads {
 
     /// Reads ranges until [`ColdReads::close`] is called. This is the main loop of a reader thread.
     pub fn run(&self) {
-        while let Some(range) = self.next() {
-            self.read(range);
+        while let Some(range) = self.wait_for_next_range() {
+            self.read_range(range);
         }
     }
 
     /// Reads one queued range. Returns false if there is none.
     pub fn read_one(&self) -> bool {
         let Some(range) = self.queue.lock().ranges.pop_front() else { return false };
-        self.read(range);
+        self.read_range(range);
         true
     }
 
-    fn read(&self, range: PrefetchRange) {
+    fn read_range(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
-        range.done.notify_one();
+        range.read_completed.notify_one();
         let mut prefetched = self.prefetched.lock();
         prefetched.bytes += range.len;
         prefetched.ranges.push_back(range);
@@ -121,7 +121,7 @@ impl ColdReads {
         behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
-    fn next(&self) -> Option<PrefetchRange> {
+    fn wait_for_next_range(&self) -> Option<PrefetchRange> {
         let mut queue = self.queue.lock();
         loop {
             if let Some(range) = queue.ranges.pop_front() {
@@ -143,7 +143,7 @@ impl ColdReads {
 
 impl PrefetchRange {
     fn is_awaiting_send(&self) -> bool {
-        Arc::strong_count(&self.done) > 1
+        Arc::strong_count(&self.read_completed) > 1
     }
 
     fn evict_from_page_cache(&self) {

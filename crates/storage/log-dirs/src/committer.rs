@@ -8,7 +8,7 @@
 //! occasional sync and does not enlarge the rounds that other requests wait for.
 //!
 //! A partition is queued at most twice, so the queue is bounded by the number of partitions. The committer knows
-//! nothing about logs; it works through the [`Commit`] trait, whose implementors are called members.
+//! nothing about logs; it works through the [`GroupCommitMember`] trait, whose implementors are called members.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
@@ -28,7 +28,7 @@ const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
 ///
 /// A partition may move to another log directory while it is queued. Methods therefore receive the calling committer,
 /// so that the partition can ignore the committer of its previous directory.
-pub trait Commit: Send + Sync {
+pub trait GroupCommitMember: Send + Sync {
     /// Returns the data that this partition needs synced, or `None` if there is none. Also clears the flag that marks
     /// the partition as queued, so that it can be queued again.
     fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
@@ -36,7 +36,7 @@ pub trait Commit: Send + Sync {
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
     /// sync.
-    fn failed(&self, committer: &Committer, error: &DiskError);
+    fn on_disk_failure(&self, committer: &Committer, error: &DiskError);
     /// Called when the time `at` that was passed to [`Committer::set_timer`] is reached.
     fn on_timer(self: Arc<Self>, at: Monotonic) {
         let _ = at;
@@ -44,16 +44,16 @@ pub trait Commit: Send + Sync {
 }
 
 #[derive(Default)]
-struct Queue {
-    dirty_members: Vec<Arc<dyn Commit>>,
+struct CommitQueue {
+    dirty_members: Vec<Arc<dyn GroupCommitMember>>,
     /// Whether a request is waiting for the next commit round. See [`Committer::has_waiters`].
     has_waiters: bool,
     /// Queued partitions with unsynced data that no request is waiting for. They are committed at `deferred_deadline`.
-    deferred: Vec<Arc<dyn Commit>>,
+    deferred_members: Vec<Arc<dyn GroupCommitMember>>,
     deferred_deadline: Option<Monotonic>,
     /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
     /// See [`Committer::set_timer`].
-    timers: Vec<(Monotonic, Arc<dyn Commit>)>,
+    timers: Vec<(Monotonic, Arc<dyn GroupCommitMember>)>,
     /// Whether a round is in progress. `is_thread_waiting` is set while the committer thread waits for it to end.
     is_committing: bool,
     is_thread_waiting: bool,
@@ -67,9 +67,9 @@ struct Queue {
 
 /// One group commit. Its steps are separate so that the simulator can interleave other events.
 pub struct GroupCommit {
-    members: Vec<Arc<dyn Commit>>,
+    members: Vec<Arc<dyn GroupCommitMember>>,
     /// For each entry of `pending_syncs`, the index in `members` of the partition that the entry belongs to.
-    dirty_indexes: Vec<usize>,
+    member_index_per_sync: Vec<usize>,
     pending_syncs: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
     error: Option<DiskError>,
@@ -80,12 +80,12 @@ impl GroupCommit {
     /// Collects the pending syncs of all members.
     fn collect(
         committer: &Committer,
-        members: Vec<Arc<dyn Commit>>,
+        members: Vec<Arc<dyn GroupCommitMember>>,
         error: Option<DiskError>,
         started_at: Monotonic,
     ) -> GroupCommit {
         let mut round =
-            GroupCommit { members, dirty_indexes: Vec::new(), pending_syncs: Vec::new(), error, started_at };
+            GroupCommit { members, member_index_per_sync: Vec::new(), pending_syncs: Vec::new(), error, started_at };
         for at in 0..round.members.len() {
             if round.error.is_some() {
                 break;
@@ -93,7 +93,7 @@ impl GroupCommit {
             match round.members[at].take_pending_sync(committer) {
                 Ok(None) => {}
                 Ok(Some(ticket)) => {
-                    round.dirty_indexes.push(at);
+                    round.member_index_per_sync.push(at);
                     round.pending_syncs.push(ticket);
                 }
                 Err(error) => round.error = Some(error),
@@ -110,7 +110,7 @@ impl GroupCommit {
     }
 }
 
-impl Queue {
+impl CommitQueue {
     /// Returns whether there are queued partitions to commit or a disk failure to report.
     fn has_work(&self, now: Monotonic) -> bool {
         !self.dirty_members.is_empty()
@@ -128,11 +128,11 @@ impl Queue {
         self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
     }
 
-    fn take_members(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
+    fn take_members(&mut self, now: Monotonic) -> Vec<Arc<dyn GroupCommitMember>> {
         let mut members = std::mem::take(&mut self.dirty_members);
         self.has_waiters = false;
         if self.is_deferred_due(now) {
-            members.append(&mut self.deferred);
+            members.append(&mut self.deferred_members);
             self.deferred_deadline = None;
         }
         members
@@ -141,7 +141,7 @@ impl Queue {
 
 /// The group commit queue of one log directory, and the loop that drains it. Appends add their partition to the queue.
 pub struct Committer {
-    queue: Mutex<Queue>,
+    queue: Mutex<CommitQueue>,
     wakeup: Condvar,
     clock: Arc<dyn Clock>,
 }
@@ -154,9 +154,9 @@ impl Committer {
 
     /// Queues `member` to be synced within [`LAG_MS_MAX`]. Use this for data that no request is waiting for. As with
     /// [`Committer::enqueue`], the caller must track whether the member is already queued.
-    pub fn enqueue_deferred(&self, member: Arc<dyn Commit>) {
+    pub fn enqueue_deferred(&self, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
-        queue.deferred.push(member);
+        queue.deferred_members.push(member);
         let is_first = queue.deferred_deadline.is_none();
         if is_first {
             queue.deferred_deadline = Some(self.clock.monotonic().plus_millis(LAG_MS_MAX));
@@ -169,19 +169,19 @@ impl Committer {
 
     /// Queues `member` for the next commit round. The caller must track whether the member is already queued, so that
     /// it is not queued twice.
-    pub fn enqueue(&self, member: Arc<dyn Commit>) {
+    pub fn enqueue(&self, member: Arc<dyn GroupCommitMember>) {
         self.enqueue_all(vec![member]);
     }
 
     /// Queues several members for the same round. See [`Committer::enqueue`].
-    pub fn enqueue_all(&self, members: Vec<Arc<dyn Commit>>) {
-        self.push(members, true);
+    pub fn enqueue_all(&self, members: Vec<Arc<dyn GroupCommitMember>>) {
+        self.push_members(members, true);
     }
 
     /// Queues a member like [`Committer::enqueue`], but for a commit that no request waits for, such as that of a
     /// follower that is catching up.
-    pub fn enqueue_background(&self, member: Arc<dyn Commit>) {
-        self.push(vec![member], false);
+    pub fn enqueue_background(&self, member: Arc<dyn GroupCommitMember>) {
+        self.push_members(vec![member], false);
     }
 
     /// Returns whether a request is waiting for the next round. If so, background work should let the current round
@@ -190,7 +190,7 @@ impl Committer {
         self.queue.lock().has_waiters
     }
 
-    fn push(&self, members: Vec<Arc<dyn Commit>>, is_awaited: bool) {
+    fn push_members(&self, members: Vec<Arc<dyn GroupCommitMember>>, is_awaited: bool) {
         let mut queue = self.queue.lock();
         queue.has_waiters |= is_awaited && !members.is_empty();
         let wake = queue.dirty_members.is_empty();
@@ -210,7 +210,7 @@ impl Committer {
     /// `lost` receives the first disk error.
     pub fn commit_inline(
         &self,
-        members: Vec<Arc<dyn Commit>>,
+        members: Vec<Arc<dyn GroupCommitMember>>,
         sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>,
         lost: &dyn Fn(&DiskError),
     ) {
@@ -221,13 +221,13 @@ impl Committer {
         }
         queue.dirty_members.extend(members);
         drop(queue);
-        self.commit(sync, lost);
+        self.run_commit_round(sync, lost);
     }
 
-    /// Schedules a call to [`Commit::on_timer`] at time `at`. If a commit round is running at that time, the call is
+    /// Schedules a call to [`GroupCommitMember::on_timer`] at time `at`. If a commit round is running at that time, the call is
     /// made after the round. Any previous timer of `member` is canceled, so that it does not wake the committer
     /// needlessly.
-    pub fn set_timer(&self, at: Monotonic, member: Arc<dyn Commit>) {
+    pub fn set_timer(&self, at: Monotonic, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_deadline().is_none_or(|due| at < due);
         queue.timers.retain(|(_, known)| !Arc::ptr_eq(known, &member));
@@ -259,7 +259,7 @@ impl Committer {
     /// Drops all queued members without committing them, which breaks their reference cycle with the committer.
     pub fn abandon(&self) {
         let mut queue = self.queue.lock();
-        let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred));
+        let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred_members));
         let reminders = std::mem::take(&mut queue.timers);
         queue.deferred_deadline = None;
         drop(queue);
@@ -271,12 +271,12 @@ impl Committer {
     /// The first disk error is reported to `lost`, and all later commits fail. A failed sync is never retried, because
     /// the kernel would report success for the retry even though the data is lost.
     pub fn run(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
-        while self.wait() {
-            self.commit(sync, lost);
+        while self.wait_for_work() {
+            self.run_commit_round(sync, lost);
         }
     }
 
-    fn commit(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
+    fn run_commit_round(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         if let Some(mut round) = self.start_commit() {
             round.sync(sync);
             self.finish_commit(round, lost);
@@ -284,7 +284,7 @@ impl Committer {
     }
 
     /// Waits for work. Returns false once the committer is closed and its queue is empty.
-    fn wait(&self) -> bool {
+    fn wait_for_work(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
             let (now, due) = (self.now(), queue.next_deadline());
@@ -337,14 +337,14 @@ impl Committer {
         // The round succeeds only if the log directory has had no disk error, even one outside this round. After any
         // error, a successful sync no longer proves that the data is durable.
         let Some(error) = broken else {
-            let synced = round.dirty_indexes.iter().zip(&round.pending_syncs);
+            let synced = round.member_index_per_sync.iter().zip(&round.pending_syncs);
             synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));
             return;
         };
         if !was_reported {
             lost(&error);
         }
-        round.members.iter().for_each(|member| member.failed(self, &error));
+        round.members.iter().for_each(|member| member.on_disk_failure(self, &error));
     }
 }
 

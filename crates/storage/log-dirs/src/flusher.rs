@@ -26,7 +26,7 @@ pub struct Flusher {
     pending: Mutex<FlushTasks>,
     wakeup: Condvar,
     /// Requests waiting for the log start offset checkpoint. Bounded by the number of requests in flight.
-    waiters: Mutex<Vec<oneshot::Sender<bool>>>,
+    checkpoint_waiters: Mutex<Vec<oneshot::Sender<bool>>>,
 }
 
 impl Flusher {
@@ -53,7 +53,7 @@ impl Flusher {
     /// durable.
     pub fn request_log_start_checkpoint(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
-        self.waiters.lock().push(sender);
+        self.checkpoint_waiters.lock().push(sender);
         self.pending.lock().checkpoint_log_starts = true;
         self.wakeup.notify_one();
         receiver
@@ -84,7 +84,7 @@ impl Flusher {
     }
 
     /// Runs one iteration on the calling thread, passing the pending tasks to `carry_out`.
-    pub fn step(&self, carry_out: impl Fn(FlushTasks) -> bool) {
+    pub fn run_once(&self, carry_out: impl Fn(FlushTasks) -> bool) {
         let tasks = std::mem::take(&mut *self.pending.lock());
         self.run_tasks(tasks, &carry_out);
     }
@@ -92,7 +92,7 @@ impl Flusher {
     fn run_tasks(&self, tasks: FlushTasks, carry_out: &impl Fn(FlushTasks) -> bool) {
         // Take the waiters before `carry_out` reads the log start offsets, so that the checkpoint includes each
         // waiter's change. Waiters that arrive later are notified by the next iteration.
-        let waiting = std::mem::take(&mut *self.waiters.lock());
+        let waiting = std::mem::take(&mut *self.checkpoint_waiters.lock());
         let done = carry_out(tasks);
         for waiter in waiting {
             let _unheard = waiter.send(done);

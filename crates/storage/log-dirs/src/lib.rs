@@ -2,7 +2,7 @@
 //! deleted logs, cold reads and recovery progress.
 //!
 //! This crate deals with log directories and log files, not with topics or requests. A partition takes part through the
-//! [`Commit`] trait.
+//! [`GroupCommitMember`] trait.
 
 mod cold_reads;
 mod committer;
@@ -14,7 +14,7 @@ mod send_file;
 mod space_budget;
 
 pub use cold_reads::ColdReads;
-pub use committer::{Commit, Committer, GroupCommit, LAG_MS_MAX};
+pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
 pub use deletions::PendingDeletions;
 pub use flusher::{FlushTasks, Flusher};
 pub use log_dir::LogDirHandle;

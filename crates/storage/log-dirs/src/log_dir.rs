@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use types::{Clock, Offset, TopicPartition, Uuid};
 
 /// Callback that receives the error that took a log directory offline.
-type OnOffline = Box<dyn Fn(&DiskError) + Send + Sync>;
+type OfflineCallback = Box<dyn Fn(&DiskError) + Send + Sync>;
 
 /// A log directory and the components that operate on it.
 pub struct LogDirHandle {
@@ -29,7 +29,7 @@ pub struct LogDirHandle {
     pub space_budget: Arc<DiskSpaceBudget>,
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
-    on_offline: OnceLock<OnOffline>,
+    on_offline: OnceLock<OfflineCallback>,
     /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
     /// in that file. The mutex is also held while a checkpoint is built and written.
     removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
@@ -40,10 +40,10 @@ pub struct LogDirHandle {
 /// The checkpoint files that identify partitions only by topic name and partition number. At startup, a stale entry in
 /// one of them would be applied to a new partition with the same name.
 const NAME_KEYED_CHECKPOINTS: [&str; 4] = [
-    checkpoint_name::RECOVERY_POINT,
+    checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
     checkpoint_name::HIGH_WATERMARK,
     checkpoint_name::LOG_START,
-    checkpoint_name::CLEANER,
+    checkpoint_name::CLEANER_CHECKPOINT_FILE,
 ];
 
 impl LogDirHandle {
@@ -79,7 +79,9 @@ impl LogDirHandle {
     pub fn record_removed(&self, tp: &TopicPartition) {
         let mut removed = self.removed_partitions.lock();
         let was_compacted = self.compacted_partitions.lock().contains(tp);
-        for name in NAME_KEYED_CHECKPOINTS.into_iter().filter(|name| was_compacted || *name != checkpoint_name::CLEANER)
+        for name in NAME_KEYED_CHECKPOINTS
+            .into_iter()
+            .filter(|name| was_compacted || *name != checkpoint_name::CLEANER_CHECKPOINT_FILE)
         {
             removed.entry(name).or_default().insert(tp.clone());
         }
@@ -126,7 +128,7 @@ impl LogDirHandle {
         name: &str,
         build: impl FnOnce() -> OffsetCheckpoint,
     ) -> Result<OffsetCheckpoint, DiskError> {
-        self.wal.check()?;
+        self.wal.check_not_failed()?;
         let mut removed = self.removed_partitions.lock();
         let checkpoint = build();
         self.dir.store_checkpoint(name, &checkpoint)?;

@@ -4,7 +4,7 @@
 //! or who recovers them.
 
 use parking_lot::Mutex;
-use partition_log::{Recovery, RecoveryListener};
+use partition_log::{RecoveryListener, RecoveryStats};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
@@ -19,9 +19,9 @@ const PROGRESS_CHECK_BYTES: u64 = 4 << 20;
 pub struct RecoveryProgress {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// Number of logs that need recovery. `recovered_logs` counts those that are recovered or have failed.
+    /// Number of logs that need recovery. `recovered_log_count` counts those that are recovered or have failed.
     logs: AtomicU64,
-    recovered_logs: AtomicU64,
+    recovered_log_count: AtomicU64,
     scanned_bytes: AtomicU64,
     truncated_bytes: AtomicU64,
     started_at: Monotonic,
@@ -36,7 +36,7 @@ impl RecoveryProgress {
             clock,
             metrics,
             logs: AtomicU64::new(0),
-            recovered_logs: AtomicU64::new(0),
+            recovered_log_count: AtomicU64::new(0),
             scanned_bytes: AtomicU64::new(0),
             truncated_bytes: AtomicU64::new(0),
             started_at,
@@ -57,8 +57,8 @@ impl RecoveryProgress {
     }
 
     /// Records that the recovery of one log has finished or failed.
-    pub fn record_log_done(&self, recovery: &Recovery) {
-        self.recovered_logs.fetch_add(1, Ordering::Relaxed);
+    pub fn record_log_done(&self, recovery: &RecoveryStats) {
+        self.recovered_log_count.fetch_add(1, Ordering::Relaxed);
         self.truncated_bytes.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         self.metrics.remaining_logs_to_recover.add(-1);
         self.log_if_due();
@@ -66,7 +66,7 @@ impl RecoveryProgress {
 
     /// Returns a one-line status for the readiness probe.
     pub fn status_line(&self) -> String {
-        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_logs.load(Ordering::Relaxed));
+        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_log_count.load(Ordering::Relaxed));
         if done < logs { format!("recovering {done} of {logs} logs") } else { "starting".to_owned() }
     }
 
@@ -92,7 +92,7 @@ impl RecoveryProgress {
         }
         *next = now.plus_millis(PROGRESS_LOG_INTERVAL_MS);
         drop(next);
-        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_logs.load(Ordering::Relaxed));
+        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_log_count.load(Ordering::Relaxed));
         let segments_left = self.metrics.remaining_segments_to_recover.get();
         let walked_bytes = self.scanned_bytes.load(Ordering::Relaxed);
         tracing::info!(done, logs, segments_left, walked_bytes, "recovering logs");
@@ -115,7 +115,7 @@ impl RecoveryListener for RecoveryProgress {
 #[cfg(test)]
 mod tests {
     use super::RecoveryProgress;
-    use partition_log::{Recovery, RecoveryListener};
+    use partition_log::{RecoveryListener, RecoveryStats};
     use std::sync::Arc;
     use test_util::ManualClock;
 
@@ -125,13 +125,13 @@ mod tests {
         assert_eq!(progress.status_line(), "starting");
         progress.add_logs(3);
         progress.add_remaining_segments(5);
-        progress.record_log_done(&Recovery::default());
+        progress.record_log_done(&RecoveryStats::default());
         progress.add_remaining_segments(-4);
         assert_eq!(progress.status_line(), "recovering 1 of 3 logs");
         let metrics = progress.metrics();
         assert_eq!((metrics.remaining_logs_to_recover.get(), metrics.remaining_segments_to_recover.get()), (2, 1));
-        progress.record_log_done(&Recovery::default());
-        progress.record_log_done(&Recovery::default());
+        progress.record_log_done(&RecoveryStats::default());
+        progress.record_log_done(&RecoveryStats::default());
         assert_eq!(progress.status_line(), "starting");
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 const WINDOW_BYTES: usize = 256 << 10;
 
 /// The reason why no valid batch could be read.
-pub(crate) enum BadBatch {
+pub(crate) enum InvalidBatchReason {
     Disk(DiskError),
     /// The data is corrupt, as described by the message.
     Bytes(String),
@@ -41,25 +41,28 @@ impl ScanBuffer {
     }
 
     /// Reads and validates the batch at `position` in a file of `size` bytes.
-    pub(crate) fn batch(
+    pub(crate) fn read_batch(
         &mut self,
         file: &dyn DiskFile,
         log: &Path,
         position: u64,
         size: u64,
-    ) -> Result<BatchHeader, BadBatch> {
+    ) -> Result<BatchHeader, InvalidBatchReason> {
         let left = usize::try_from(size - position).unwrap_or(usize::MAX);
-        let on_disk = |error| BadBatch::Disk(DiskError::context("read", log)(error));
+        let on_disk = |error| InvalidBatchReason::Disk(DiskError::context("read", log)(error));
         let head = self.read_at(file, position, left.min(BATCH_OVERHEAD), left).map_err(on_disk)?;
-        let header = BatchHeader::parse(head).map_err(|error| BadBatch::Bytes(error.to_string()))?;
+        let header = BatchHeader::parse(head).map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.size > left {
-            return Err(BadBatch::Bytes(format!("a batch of {} bytes is truncated after {left} bytes", header.size)));
+            return Err(InvalidBatchReason::Bytes(format!(
+                "a batch of {} bytes is truncated after {left} bytes",
+                header.size
+            )));
         }
         let batch_bytes = self.read_at(file, position, header.size, left).map_err(on_disk)?;
-        let (batch, _) = BatchView::parse(batch_bytes).map_err(|error| BadBatch::Bytes(error.to_string()))?;
-        batch.verify_crc().map_err(|error| BadBatch::Bytes(error.to_string()))?;
+        let (batch, _) = BatchView::parse(batch_bytes).map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        batch.verify_crc().map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.last_offset_delta < 0 {
-            return Err(BadBatch::Bytes(format!("invalid last offset delta {}", header.last_offset_delta)));
+            return Err(InvalidBatchReason::Bytes(format!("invalid last offset delta {}", header.last_offset_delta)));
         }
         Ok(header)
     }

@@ -11,13 +11,13 @@ use types::{Offset, TopicPartition};
 /// File names of the offset checkpoints in a log directory.
 pub mod checkpoint_name {
     /// Each log's recovery point: the offset up to which it is known to be on disk.
-    pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
+    pub const RECOVERY_POINT_CHECKPOINT_FILE: &str = "recovery-point-offset-checkpoint";
     /// Each log's high watermark.
     pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
     /// Each log's start offset, if it cannot be derived from the base offset in a segment's file name.
     pub const LOG_START: &str = "log-start-offset-checkpoint";
     /// The offset up to which each log is compacted.
-    pub const CLEANER: &str = "cleaner-offset-checkpoint";
+    pub const CLEANER_CHECKPOINT_FILE: &str = "cleaner-offset-checkpoint";
 }
 
 /// The contents of an offset checkpoint file: one offset per partition.
@@ -32,7 +32,7 @@ impl OffsetCheckpoint {
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, LogError> {
         let mut offsets = BTreeMap::new();
-        for [topic, partition, offset] in read::<3>(disk, path)? {
+        for [topic, partition, offset] in read_checkpoint_lines::<3>(disk, path)? {
             let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
                 let reason = "a partition or offset is not a number".into();
                 return Err(LogError::Malformed { path: path.to_owned(), reason });
@@ -50,7 +50,7 @@ impl OffsetCheckpoint {
     pub fn store(&self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
         let mut lines = CheckpointBuilder::new(0);
         for (tp, offset) in &self.0 {
-            lines.add(format_args!("{} {} {offset}", tp.topic, tp.partition));
+            lines.add_line(format_args!("{} {} {offset}", tp.topic, tp.partition));
         }
         disk.replace_atomically(path, lines.finish().as_bytes()).map_err(DiskError::context("write", path))
     }
@@ -68,7 +68,7 @@ impl CheckpointBuilder {
         Self { version, count: 0, body: String::new() }
     }
 
-    pub(crate) fn add(&mut self, line: std::fmt::Arguments<'_>) {
+    pub(crate) fn add_line(&mut self, line: std::fmt::Arguments<'_>) {
         self.count += 1;
         let written = writeln!(self.body, "{line}");
         written.expect("writing to a string cannot fail");
@@ -83,7 +83,10 @@ impl CheckpointBuilder {
 ///
 /// A missing or empty file yields no lines. An empty file is valid because Kafka creates checkpoint files empty. Kafka
 /// later replaces them atomically, so an interrupted write cannot leave one empty.
-pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<Vec<[String; WORDS]>, LogError> {
+pub(crate) fn read_checkpoint_lines<const WORDS: usize>(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<Vec<[String; WORDS]>, LogError> {
     let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else { return Ok(Vec::new()) };
     let malformed = |reason: &str| LogError::Malformed { path: path.to_owned(), reason: reason.to_owned() };
     if bytes.is_empty() {
@@ -132,7 +135,7 @@ mod tests {
     #[test]
     fn empty_file_created_by_kafka_loads_as_empty() {
         let disk = FaultyMemDisk::new(1);
-        let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
+        let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
         disk.open(&path, OpenMode::Write).unwrap();
         assert_eq!(OffsetCheckpoint::load(&disk, &path).unwrap(), OffsetCheckpoint::default());
     }

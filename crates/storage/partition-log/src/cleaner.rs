@@ -16,7 +16,7 @@ mod key_map;
 mod segment;
 mod transactions;
 
-pub(crate) use segment::SUFFIXES;
+pub(crate) use segment::SEGMENT_FILE_SUFFIXES;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
@@ -33,7 +33,7 @@ use transactions::CleanerTxnState;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Read size in bytes.
-const READ: usize = 1 << 20;
+const READ_BUFFER_BYTES: usize = 1 << 20;
 
 /// Parameters of the cleaner's key map.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ pub struct CleaningPlan {
     pub(crate) dir: PartitionDirPath,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) now: Timestamp,
-    pub(crate) sources: Vec<SourceSegment>,
+    pub(crate) source_segments: Vec<SourceSegment>,
     /// The first dirty offset.
     pub(crate) first_dirty_offset: Offset,
     pub(crate) producers: BTreeMap<ProducerId, LastProducerWrite>,
@@ -90,14 +90,14 @@ pub struct CleaningPlan {
 impl CleaningPlan {
     /// Returns the exclusive end offset of the range to compact.
     #[must_use]
-    pub fn end(&self) -> Offset {
-        self.sources.last().map_or(self.first_dirty_offset, |last| last.end)
+    pub fn end_offset(&self) -> Offset {
+        self.source_segments.last().map_or(self.first_dirty_offset, |last| last.end)
     }
 
     /// Returns the total size of the input segments in bytes.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.sources.iter().map(|source| source.bytes).sum()
+    pub fn input_bytes(&self) -> u64 {
+        self.source_segments.iter().map(|source| source.bytes).sum()
     }
 }
 
@@ -168,7 +168,7 @@ impl<'a> CompactionRun<'a> {
         cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
         // Rewrite every segment that starts before `key_map_end`. If the key map filled up partway through a segment,
         // that whole segment is still rewritten.
-        let known = cleaning.plan.sources.partition_point(|source| source.base < cleaning.key_map_end);
+        let known = cleaning.plan.source_segments.partition_point(|source| source.base < cleaning.key_map_end);
         cleaning.remaining_segments = 0..known;
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
@@ -176,10 +176,10 @@ impl<'a> CompactionRun<'a> {
 
     fn build_key_map(&mut self) -> Result<(), ReadError> {
         let from = self.plan.first_dirty_offset;
-        for source in self.plan.sources.clone().into_iter().filter(|source| source.end > from) {
+        for source in self.plan.source_segments.clone().into_iter().filter(|source| source.end > from) {
             let mut is_full = false;
             let mut batches = SourceSegment::open(&source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
-            while let Some(batch) = batches.next()? {
+            while let Some(batch) = batches.next_batch()? {
                 is_full = !self.add_batch_keys(&batch)?;
                 if is_full {
                     break;
@@ -228,7 +228,7 @@ impl<'a> CompactionRun<'a> {
         let Some(first) = group.first().copied() else { return Ok(None) };
         let written = self.rewrite_segments(&group, first);
         if written.is_err() {
-            segment::remove(self.disk.as_ref(), &self.plan.dir, first.base);
+            segment::remove_cleaned_files(self.disk.as_ref(), &self.plan.dir, first.base);
         }
         written.map(Some)
     }
@@ -239,7 +239,7 @@ impl<'a> CompactionRun<'a> {
         let mut new = NewSegment::create(self.disk.as_ref(), &self.plan.dir, first.base, interval, self.throttle)?;
         for source in group {
             let mut batches = SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
-            while let Some(batch) = batches.next()? {
+            while let Some(batch) = batches.next_batch()? {
                 self.rewrite_batch(&batch, &mut new)?;
             }
             self.stats.read_bytes += source.bytes;
@@ -264,7 +264,7 @@ impl<'a> CompactionRun<'a> {
     /// Removes and returns the next group of adjacent input segments to merge into one output segment. Their combined
     /// size before compaction must fit in one segment.
     fn next_group(&mut self) -> Vec<SourceSegment> {
-        let sources = &self.plan.sources[self.remaining_segments.clone()];
+        let sources = &self.plan.source_segments[self.remaining_segments.clone()];
         let Some(first) = sources.first() else { return Vec::new() };
         let config = &self.plan.config;
         let (mut bytes, mut index_bytes, mut count) = (0, 0, 0);
@@ -296,8 +296,10 @@ impl<'a> CompactionRun<'a> {
             is_idle_marker = is_idle;
             discards_batch = is_idle && header.has_delete_horizon() && header.base_timestamp <= now;
         }
-        let horizon =
-            DeleteHorizon { timestamp: now.plus_millis(self.plan.config.delete_retention_ms), force: is_idle_marker };
+        let horizon = DeleteHorizon {
+            timestamp: now.plus_millis(self.plan.config.delete_retention_ms),
+            set_without_tombstones: is_idle_marker,
+        };
         let mut newest = LatestRecordFilter {
             keys: &self.keys,
             latest_offsets: self.latest_offsets.as_ref(),
@@ -305,7 +307,7 @@ impl<'a> CompactionRun<'a> {
             now,
             header,
             discards_batch,
-            retained: Vec::new(),
+            retained_flags: Vec::new(),
             pending_lookups: Vec::new(),
         };
         let (scratch, bytes_max) = (&mut self.scratch, self.plan.config.max_decompressed_bytes);
@@ -314,7 +316,7 @@ impl<'a> CompactionRun<'a> {
         if left == FilterResult::Empty && is_producers_last_batch(&self.plan.producers, header) {
             batch.write_empty_batch(&mut out);
         }
-        Ok(new.add(|buffer| buffer.extend_from_slice(&out))?)
+        Ok(new.add_batch(|buffer| buffer.extend_from_slice(&out))?)
     }
 }
 
@@ -329,7 +331,7 @@ struct LatestRecordFilter<'a> {
     /// Whether all records of the batch are discarded, either because its transaction was aborted or because it is a
     /// transaction marker that is no longer needed.
     discards_batch: bool,
-    retained: Vec<bool>,
+    retained_flags: Vec<bool>,
     /// Records that need a key map lookup, each with its index in `retained`.
     pending_lookups: Vec<(usize, KeyLookup)>,
 }
@@ -342,21 +344,21 @@ impl RecordFilter for LatestRecordFilter<'_> {
         let Some(key) = record.key.filter(|_| is_known) else {
             // This record needs no key lookup. If it is in the range covered by the key map but has no key, discard it;
             // such records were written before compaction was enabled for the topic.
-            return self.retained.push(should_retain && !is_known);
+            return self.retained_flags.push(should_retain && !is_known);
         };
-        let is_newest = self.latest_offsets.and_then(|newest| newest.has(record.offset));
+        let is_newest = self.latest_offsets.and_then(|newest| newest.is_latest(record.offset));
         if is_newest.is_none() {
-            self.pending_lookups.push((self.retained.len(), self.keys.prepare_lookup(key, record.offset)));
+            self.pending_lookups.push((self.retained_flags.len(), self.keys.prepare_lookup(key, record.offset)));
         }
-        self.retained.push(is_newest.unwrap_or(true));
+        self.retained_flags.push(is_newest.unwrap_or(true));
     }
 
     fn retain_flags(&mut self) -> Vec<bool> {
         let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) = self.pending_lookups.drain(..).unzip();
         for (at, is_newest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
-            self.retained[at] = is_newest;
+            self.retained_flags[at] = is_newest;
         }
-        std::mem::take(&mut self.retained)
+        std::mem::take(&mut self.retained_flags)
     }
 }
 
@@ -406,7 +408,7 @@ impl SourceSegment {
         dir: &PartitionDirPath,
         throttle: &'a dyn CompactionThrottle,
     ) -> Result<SourceBatches<'a>, DiskError> {
-        let path = dir.file(self.base, "log");
+        let path = dir.segment_file_path(self.base, "log");
         throttle.before_disk_io();
         let file = disk.open(&path, OpenMode::Read).map_err(DiskError::context("open", &path))?;
         Ok(SourceBatches {
@@ -423,7 +425,7 @@ impl SourceSegment {
 
 impl SourceBatches<'_> {
     /// Returns the next batch after verifying its checksum.
-    fn next(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
+    fn next_batch(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
         if self.buffer_position == self.buffer.len() && self.position >= self.bytes {
             return Ok(None);
         }
@@ -446,7 +448,7 @@ impl SourceBatches<'_> {
         self.buffer_position = 0;
         let buffered_len = self.buffer.len();
         let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
-        let read_len = READ.max(len - buffered_len).min(left);
+        let read_len = READ_BUFFER_BYTES.max(len - buffered_len).min(left);
         self.buffer.resize(buffered_len + read_len, 0);
         // Leave the page cache as it was before this read. Data that was already cached stays cached, because the
         // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted

@@ -23,11 +23,11 @@ const MAX_INDIVIDUAL_SYNCS: usize = 8;
 const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
 /// Maximum number of bytes by which a write-back extends its range to include data appended while it runs. Without a
 /// limit, continuous appends could keep the commit round from finishing.
-const MAX_GROWTH_BYTES: u64 = 16 << 20;
+const MAX_WRITE_BACK_GROWTH_BYTES: u64 = 16 << 20;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Committed {
+pub enum CommitMethod {
     /// There was nothing to sync.
     NothingToSync,
     /// Each file was synced.
@@ -44,12 +44,12 @@ pub enum Committed {
 ///
 /// Returns the first disk error of the log directory, whether it occurred in this round or was reported to
 /// `write_ahead` from elsewhere. Do not retry: the next sync would succeed even though pages were lost.
-pub fn commit(
+pub fn commit_pending_syncs(
     disk: &dyn Disk,
     root: &Path,
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
-) -> Result<Committed, DiskError> {
+) -> Result<CommitMethod, DiskError> {
     let round = || make_durable(disk, root, write_ahead, tickets);
     match write_ahead {
         Some(write_ahead) => write_ahead.run_commit(round),
@@ -62,28 +62,28 @@ fn make_durable(
     root: &Path,
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
-) -> Result<Committed, DiskError> {
+) -> Result<CommitMethod, DiskError> {
     let dirs: Vec<&PathBuf> = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
     let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
     if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     }
-    let mut method = Committed::NothingToSync;
+    let mut method = CommitMethod::NothingToSync;
     if let Some(write_ahead) = write_ahead
         && should_use_wal(write_ahead, tickets)
         && write_ahead.append(tickets)?
     {
         sync_each(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
-        method = Committed::WalSynced;
+        method = CommitMethod::WalSynced;
     } else if writes > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     } else if writes > 0 {
         sync_each(disk, root, tickets.iter())?;
-        method = Committed::Files;
+        method = CommitMethod::Files;
     }
     for dir in dirs {
         sync_partition_dir(disk, dir)?;
-        method = if method == Committed::NothingToSync { Committed::Files } else { method };
+        method = if method == CommitMethod::NothingToSync { CommitMethod::Files } else { method };
     }
     Ok(method)
 }
@@ -116,7 +116,7 @@ fn sync_each<'a>(
 ) -> Result<(), DiskError> {
     for ticket in tickets {
         for write in &ticket.writes {
-            if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
+            if let Some(file) = write.get_or_reopen_file(disk, root, ticket.key.as_ref())? {
                 if ticket.is_low_priority {
                     write_back_growing(file.as_ref(), write.start, write.end)
                         .map_err(DiskError::context("write back a file in", root))?;
@@ -132,7 +132,7 @@ fn sync_each<'a>(
 /// previous one, so that the device is never idle. Also writes data that is appended in the meantime, which the
 /// following sync would otherwise have to write all at once.
 fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
-    let end_max = end + MAX_GROWTH_BYTES;
+    let end_max = end + MAX_WRITE_BACK_GROWTH_BYTES;
     file.start_write_back(from, end_of_slice(from, end) - from)?;
     while from < end {
         let to = end_of_slice(from, end);
@@ -148,9 +148,9 @@ fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::
     Ok(())
 }
 
-fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError> {
+fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<CommitMethod, DiskError> {
     disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
-    Ok(Committed::FileSystemSynced)
+    Ok(CommitMethod::FileSystemSynced)
 }
 
 /// Performs the first half of a flush: syncs the files of all pending flushes. Afterward, call

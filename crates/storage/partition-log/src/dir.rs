@@ -11,7 +11,7 @@ use types::{TopicPartition, Uuid};
 
 const META_PROPERTIES_FILE: &str = "meta.properties";
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
-const LOCK: &str = ".lock";
+const LOCK_FILE: &str = ".lock";
 
 /// The identity of a log directory, stored in `meta.properties` (version 1).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ const SYSTEM_DIRS: [&str; 1] = ["lost+found"];
 ///
 /// Fails on a disk error.
 pub fn is_empty_dir(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
-    match disk.names(path) {
+    match disk.list_names(path) {
         Ok(names) => Ok(names.iter().all(|(name, _)| SYSTEM_DIRS.contains(&name.as_str()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(DiskError::context("list", path)(error)),
@@ -185,21 +185,21 @@ impl LogDir {
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<(LogDir, LogDirState), LogError> {
         let meta = MetaProperties::load(disk.as_ref(), path)?;
         let meta = meta.ok_or_else(|| LogError::NotFormatted(path.to_owned()))?;
-        let lock_path = path.join(LOCK);
+        let lock_path = path.join(LOCK_FILE);
         let lock = disk.lock(&lock_path).map_err(DiskError::context("lock", &lock_path))?;
         let lock = Mutex::new(Some(lock.ok_or_else(|| LogError::InUse(path.to_owned()))?));
         disk.track_write_errors(path).map_err(DiskError::context("open", path))?;
         let checkpoint = |name: &str| OffsetCheckpoint::load(disk.as_ref(), &path.join(name));
         let mut state = LogDirState {
             clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
-            recovery_points: checkpoint(checkpoint_name::RECOVERY_POINT)?,
+            recovery_points: checkpoint(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?,
             high_watermarks: checkpoint(checkpoint_name::HIGH_WATERMARK)?,
             log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,
-            cleaner_offsets: checkpoint(checkpoint_name::CLEANER)?,
+            cleaner_offsets: checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?,
             partitions: Vec::new(),
             unknown: Vec::new(),
         };
-        let names = disk.names(path).map_err(DiskError::context("list", path))?;
+        let names = disk.list_names(path).map_err(DiskError::context("list", path))?;
         let dirs: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
         // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
         // a power loss could still discard it, so make it durable before it is read. Sync the whole file system,
@@ -249,7 +249,7 @@ impl LogDir {
     ///
     /// Fails on a disk error.
     pub fn remove_stale_wal(&self) -> Result<bool, DiskError> {
-        crate::write_ahead::remove(self.disk.as_ref(), &self.path)
+        crate::write_ahead::remove_wal_file(self.disk.as_ref(), &self.path)
     }
 
     /// Returns the directory's path.
@@ -344,7 +344,7 @@ impl LogDir {
     /// Fails on a disk error.
     pub fn has_partition_dir(&self, tp: &TopicPartition) -> Result<bool, DiskError> {
         let path = self.partition_dir(tp).path();
-        match self.disk.names(&path) {
+        match self.disk.list_names(&path) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(DiskError::context("list", &path)(error)),

@@ -29,7 +29,7 @@ pub enum OpenMode {
 
 /// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct DirEntry {
     /// The file name, without its directory.
     pub name: String,
     /// Whether the entry is a directory.
@@ -173,15 +173,15 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Returns the sorted names in a directory, each with whether it is a directory. Omits file sizes, which cost one
     /// system call each.
     ///
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        Ok(self.list(path)?.into_iter().map(|entry| (entry.name, entry.is_dir)).collect())
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+        Ok(self.list_entries(path)?.into_iter().map(|entry| (entry.name, entry.is_dir)).collect())
     }
     /// Returns the size of a file in bytes.
     ///
@@ -196,7 +196,7 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn modified(&self, path: &Path) -> io::Result<Timestamp>;
+    fn modified_time(&self, path: &Path) -> io::Result<Timestamp>;
     /// Renames a file or directory, replacing any file with the new name.
     ///
     /// # Errors
@@ -292,7 +292,7 @@ pub trait Disk: Send + Sync + Debug {
 
 /// Returns a reader for a newly opened file.
 fn new_segment_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
-    OpenFile::new(file).read().expect("a newly opened file should be readable")
+    OpenFile::new(file).new_reader().expect("a newly opened file should be readable")
 }
 
 /// Maximum number of buffers passed to one vectored write. This is enough for a header, a payload and two more buffers;

@@ -23,10 +23,10 @@ pub struct LeaderEpochs {
 }
 
 /// Name of the checkpoint file in a partition directory.
-pub(crate) const FILE: &str = "leader-epoch-checkpoint";
+pub(crate) const CHECKPOINT_FILE_NAME: &str = "leader-epoch-checkpoint";
 /// Name of the temporary file used when many checkpoints are written together. It differs from the temporary name that
 /// [`Disk::replace_atomically`] uses, so that the two ways of writing the checkpoint cannot interfere.
-const TEMP_FILE: &str = "leader-epoch-checkpoint.new.tmp";
+const TEMP_FILE_NAME: &str = "leader-epoch-checkpoint.new.tmp";
 
 impl LeaderEpochs {
     /// Reads the checkpoint file from a partition directory. A missing file is treated as empty.
@@ -35,9 +35,9 @@ impl LeaderEpochs {
     ///
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpochs, LogError> {
-        let path = dir.join(FILE);
+        let path = dir.join(CHECKPOINT_FILE_NAME);
         let mut epochs = LeaderEpochs::default();
-        for [epoch, start] in checkpoint::read::<2>(disk, &path)? {
+        for [epoch, start] in checkpoint::read_checkpoint_lines::<2>(disk, &path)? {
             let entry = (epoch.parse(), start.parse());
             let (Ok(epoch), Ok(start)) = entry else {
                 return Err(LogError::Malformed { path, reason: "an epoch or offset is not a number".into() });
@@ -53,14 +53,14 @@ impl LeaderEpochs {
     ///
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let path: PathBuf = dir.join(FILE);
+        let path: PathBuf = dir.join(CHECKPOINT_FILE_NAME);
         disk.replace_atomically(&path, self.to_text().as_bytes()).map_err(DiskError::context("write", &path))
     }
 
     pub(crate) fn to_text(&self) -> String {
         let mut lines = CheckpointBuilder::new(0);
         for entry in &self.entries {
-            lines.add(format_args!("{} {}", entry.epoch, entry.start));
+            lines.add_line(format_args!("{} {}", entry.epoch, entry.start));
         }
         lines.finish()
     }
@@ -68,7 +68,7 @@ impl LeaderEpochs {
     /// Writes the checkpoint to a temporary file and returns its path. This is the first step of
     /// [`LeaderEpochs::store`], split out so that the files of many logs can be synced together.
     pub(crate) fn write_temp_file(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, DiskError> {
-        let path = dir.join(TEMP_FILE);
+        let path = dir.join(TEMP_FILE_NAME);
         let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
         file.write_all_at(&[self.to_text().as_bytes()], 0).map_err(DiskError::context("write", &path))?;
         Ok(path)
@@ -76,8 +76,8 @@ impl LeaderEpochs {
 
     /// Renames the synced temporary file over the checkpoint file. The caller must then sync the directory.
     pub(crate) fn rename_temp_file(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let path = dir.join(TEMP_FILE);
-        disk.rename(&path, &dir.join(FILE)).map_err(DiskError::context("rename", &path))
+        let path = dir.join(TEMP_FILE_NAME);
+        disk.rename(&path, &dir.join(CHECKPOINT_FILE_NAME)).map_err(DiskError::context("rename", &path))
     }
 
     /// Records that `epoch` starts at `start`, dropping any conflicting entries. Returns true if this added an entry.

@@ -105,23 +105,23 @@ pub enum AppendError {
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     CorruptLog(record::BatchError),
     /// A replicated batch does not start at the log end offset.
-    #[error("batch at offset {actual} does not start at the log end offset {expected}")]
+    #[error("batch at offset {base_offset} does not start at the log end offset {expected}")]
     NotContiguous {
         /// The log end offset.
         expected: Offset,
         /// The batch's base offset.
-        actual: Offset,
+        base_offset: Offset,
     },
     /// The bytes are not a valid record batch.
     #[error("the batch is malformed: {0}")]
     Malformed(#[from] record::BatchError),
     /// The batch's leader epoch is older than the log's.
-    #[error("leader epoch {actual} is older than the log's epoch {current}")]
+    #[error("leader epoch {batch_epoch} is older than the log's epoch {current}")]
     StaleEpoch {
         /// The log's latest leader epoch.
         current: LeaderEpoch,
         /// The batch's leader epoch.
-        actual: LeaderEpoch,
+        batch_epoch: LeaderEpoch,
     },
 }
 

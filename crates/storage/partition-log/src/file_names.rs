@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use types::Offset;
 
 /// Returns the name of a file of the segment with base offset `base`.
-pub(crate) fn name(base: Offset, suffix: &str) -> String {
+pub(crate) fn segment_file_name(base: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base.0)
 }
 
 /// Returns the path of a segment file in the partition directory `dir`.
-pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
-    dir.join(name(base, suffix))
+pub(crate) fn segment_file_path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
+    dir.join(segment_file_name(base, suffix))
 }
 
 /// Parses a segment file name into its base offset and suffix.

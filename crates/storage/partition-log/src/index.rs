@@ -22,7 +22,7 @@ pub(crate) trait IndexEntry: Copy {
     /// Returns the value by which entries are ordered and looked up.
     fn key(self) -> i64;
     fn encode(self, out: &mut Vec<u8>);
-    fn get(bytes: &[u8]) -> Self;
+    fn decode(bytes: &[u8]) -> Self;
 }
 
 /// An entry of an `.index` file: 8 bytes.
@@ -65,7 +65,7 @@ impl IndexEntry for OffsetEntry {
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
         out.extend_from_slice(&self.position.to_be_bytes());
     }
-    fn get(bytes: &[u8]) -> Self {
+    fn decode(bytes: &[u8]) -> Self {
         let int = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("the slice should be four bytes"));
         OffsetEntry { relative_offset: int(0), position: int(4) }
     }
@@ -80,7 +80,7 @@ impl IndexEntry for TimeEntry {
         out.extend_from_slice(&self.timestamp.0.to_be_bytes());
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
     }
-    fn get(bytes: &[u8]) -> Self {
+    fn decode(bytes: &[u8]) -> Self {
         TimeEntry {
             timestamp: Timestamp(i64::from_be_bytes(bytes[..8].try_into().expect("the slice should be eight bytes"))),
             relative_offset: i32::from_be_bytes(bytes[8..12].try_into().expect("the slice should be four bytes")),
@@ -116,23 +116,23 @@ impl TxnEntry {
 
 impl OffsetEntry {
     /// Size of an entry in bytes.
-    pub const BYTES: usize = <Self as IndexEntry>::SIZE;
+    pub const SIZE_BYTES: usize = <Self as IndexEntry>::SIZE;
 
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<OffsetEntry> {
-        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::get))
+        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::decode))
     }
 }
 
 impl TimeEntry {
     /// Size of an entry in bytes.
-    pub const BYTES: usize = <Self as IndexEntry>::SIZE;
+    pub const SIZE_BYTES: usize = <Self as IndexEntry>::SIZE;
 
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<TimeEntry> {
-        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::get))
+        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::decode))
     }
 }
 
@@ -155,7 +155,7 @@ fn truncated_index_error() -> std::io::Error {
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
     entries_on_disk: usize,
-    buffered: Vec<E>,
+    buffered_entries: Vec<E>,
     last: Option<E>,
     /// The last index page read from disk. Boxed because most idle logs have none.
     page: Option<Box<Page<E>>>,
@@ -181,7 +181,7 @@ enum PageSearchResult<E> {
 impl<E: IndexEntry> Index<E> {
     /// Creates an empty index.
     pub(crate) fn empty() -> Self {
-        Self { entries_on_disk: 0, buffered: Vec::new(), last: None, page: None }
+        Self { entries_on_disk: 0, buffered_entries: Vec::new(), last: None, page: None }
     }
 
     /// Opens an index file of `len` bytes and reads its last entry. Returns `None` if the file cannot be trusted.
@@ -248,7 +248,7 @@ impl<E: IndexEntry> Index<E> {
         if read < E::SIZE {
             return Err(DiskError::context("read", path)(truncated_index_error()));
         }
-        Ok(E::get(&bytes))
+        Ok(E::decode(&bytes))
     }
 
     pub(crate) fn last(&self) -> Option<E> {
@@ -256,8 +256,8 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Returns the size of the index in bytes, including buffered entries.
-    pub(crate) fn bytes(&self) -> u64 {
-        ((self.entries_on_disk + self.buffered.len()) * E::SIZE) as u64
+    pub(crate) fn size_bytes(&self) -> u64 {
+        ((self.entries_on_disk + self.buffered_entries.len()) * E::SIZE) as u64
     }
 
     /// Appends an entry if its key is greater than the last one's.
@@ -270,23 +270,23 @@ impl<E: IndexEntry> Index<E> {
         if self.last.is_some_and(|last| entry.key() <= last.key()) {
             return Ok(());
         }
-        self.buffered.push(entry);
+        self.buffered_entries.push(entry);
         self.last = Some(entry);
-        if self.buffered.len() >= PAGE_ENTRIES { self.flush(disk, &path()) } else { Ok(()) }
+        if self.buffered_entries.len() >= PAGE_ENTRIES { self.flush(disk, &path()) } else { Ok(()) }
     }
 
     /// Writes the buffered entries. Does not sync the file, because the index is rebuilt after a crash.
     pub(crate) fn flush(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
-        if self.buffered.is_empty() {
+        if self.buffered_entries.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::with_capacity(self.buffered.len() * E::SIZE);
-        self.buffered.iter().for_each(|entry| entry.encode(&mut bytes));
+        let mut bytes = Vec::with_capacity(self.buffered_entries.len() * E::SIZE);
+        self.buffered_entries.iter().for_each(|entry| entry.encode(&mut bytes));
         let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
         file.write_all_at(&[&bytes], (self.entries_on_disk * E::SIZE) as u64)
             .map_err(DiskError::context("write", path))?;
-        self.entries_on_disk += self.buffered.len();
-        self.buffered = Vec::new();
+        self.entries_on_disk += self.buffered_entries.len();
+        self.buffered_entries = Vec::new();
         Ok(())
     }
 
@@ -308,12 +308,12 @@ impl<E: IndexEntry> Index<E> {
         path: impl FnOnce() -> PathBuf,
         predicate: impl Fn(E) -> bool,
     ) -> Result<Option<E>, DiskError> {
-        let in_tail = self.buffered.partition_point(|entry| predicate(*entry));
+        let in_tail = self.buffered_entries.partition_point(|entry| predicate(*entry));
         if in_tail > 0 {
-            return Ok(Some(self.buffered[in_tail - 1]));
+            return Ok(Some(self.buffered_entries[in_tail - 1]));
         }
         if let Some(last) = self.last
-            && self.buffered.is_empty()
+            && self.buffered_entries.is_empty()
             && predicate(last)
         {
             return Ok(Some(last));
@@ -356,7 +356,7 @@ impl<E: IndexEntry> Index<E> {
     /// Returns the last entry before `key` and its successor, if both are in memory.
     pub(crate) fn cached_neighbors(&self, key: i64) -> Option<(E, E)> {
         let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
-        [self.buffered.as_slice(), page].into_iter().find_map(|entries| {
+        [self.buffered_entries.as_slice(), page].into_iter().find_map(|entries| {
             let at = entries.partition_point(|entry| entry.key() < key);
             Some((*entries.get(at.checked_sub(1)?)?, *entries.get(at)?))
         })
@@ -385,7 +385,7 @@ impl<E: IndexEntry> Index<E> {
         let page = self.page.get_or_insert_with(|| Box::new(Page { first_index, entries: Vec::new() }));
         page.first_index = first_index;
         page.entries.clear();
-        page.entries.extend(buf.chunks_exact(E::SIZE).map(E::get));
+        page.entries.extend(buf.chunks_exact(E::SIZE).map(E::decode));
         Ok(&page.entries)
     }
 
@@ -402,11 +402,11 @@ impl<E: IndexEntry> Index<E> {
         beyond: impl Fn(E) -> bool,
     ) -> Result<(), DiskError> {
         self.drop_cached_page();
-        while self.buffered.last().is_some_and(|entry| beyond(*entry)) {
-            self.buffered.pop();
+        while self.buffered_entries.last().is_some_and(|entry| beyond(*entry)) {
+            self.buffered_entries.pop();
         }
         let retained_count = self.entries_on_disk;
-        while self.buffered.is_empty()
+        while self.buffered_entries.is_empty()
             && self.entries_on_disk > 0
             && beyond(self.read_entry(disk, path, self.entries_on_disk - 1)?)
         {
@@ -416,7 +416,7 @@ impl<E: IndexEntry> Index<E> {
             let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
             file.set_len((self.entries_on_disk * E::SIZE) as u64).map_err(DiskError::context("cut", path))?;
         }
-        self.last = match self.buffered.last() {
+        self.last = match self.buffered_entries.last() {
             Some(entry) => Some(*entry),
             None if self.entries_on_disk > 0 => Some(self.read_entry(disk, path, self.entries_on_disk - 1)?),
             None => None,

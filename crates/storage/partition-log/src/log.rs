@@ -31,7 +31,7 @@ use crate::error::{AppendError, DiskError, LogError};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
-use crate::segment::{Segment, Write};
+use crate::segment::{Segment, WriteMode};
 use crate::write_ahead::WriteAheadLog;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ use types::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
 pub use compaction::CleanableStats;
 pub use future_replica::{has_move_marker, remove_move_marker};
 pub use read::{FoundTimestamp, SegmentSlice};
-pub use recover::{Recovery, RecoveryListener};
+pub use recover::{RecoveryListener, RecoveryStats};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 
@@ -118,7 +118,7 @@ pub struct Log {
     /// flush, because a flush skips some data that a close writes, such as the final time index entry.
     needs_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
-    flushed_snapshot: Option<Offset>,
+    flushed_snapshot_offset: Option<Offset>,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
@@ -204,7 +204,7 @@ impl Log {
 
     /// Returns the error that took the log offline, if any.
     #[must_use]
-    pub fn offline(&self) -> Option<&DiskError> {
+    pub fn offline_error(&self) -> Option<&DiskError> {
         self.offline.as_deref()
     }
 
@@ -224,7 +224,7 @@ impl Log {
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
     ) -> Result<AppendInfo, AppendError> {
-        self.append_as_leader(now, batch, epoch, Write::Immediate)
+        self.append_as_leader(now, batch, epoch, WriteMode::Immediate)
     }
 
     /// Appends like [`Log::append`], but may buffer the batch in memory so that many small batches need only one write.
@@ -241,12 +241,12 @@ impl Log {
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
     ) -> Result<AppendInfo, AppendError> {
-        self.append_as_leader(now, batch, epoch, Write::Buffered)
+        self.append_as_leader(now, batch, epoch, WriteMode::Buffered)
     }
 
     /// Returns whether batches from [`Log::append_buffered`] are still buffered.
     #[must_use]
-    pub fn has_buffered(&self) -> bool {
+    pub fn has_buffered_batches(&self) -> bool {
         self.segments.last().is_some_and(|segment| !segment.buffered_bytes().is_empty())
     }
 
@@ -267,11 +267,11 @@ impl Log {
         now: Timestamp,
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
-        write: Write,
+        write: WriteMode,
     ) -> Result<AppendInfo, AppendError> {
         self.check_online()?;
         if let Some(repeated) = self.check_producer(batch.header())? {
-            if write == Write::Immediate {
+            if write == WriteMode::Immediate {
                 self.write_buffered().map_err(AppendError::Offline)?;
             }
             self.producers.on_duplicate(batch.header().producer_id, now);
@@ -286,7 +286,7 @@ impl Log {
         let first_offset = self.log_end;
         let stamped = batch.stamp(first_offset, epoch);
         let header = BatchHeader { base_offset: first_offset, leader_epoch: epoch, ..*batch.header() };
-        self.write(now, &[&stamped, batch.payload()], &header, write)?;
+        self.write_batch(now, &[&stamped, batch.payload()], &header, write)?;
         Ok(AppendInfo {
             first_offset,
             last_offset: header.last_offset(),
@@ -303,14 +303,14 @@ impl Log {
         }
     }
 
-    fn write(
+    fn write_batch(
         &mut self,
         now: Timestamp,
         bytes: &[&[u8]],
         header: &BatchHeader,
-        write: Write,
+        write: WriteMode,
     ) -> Result<(), AppendError> {
-        self.mark_offline_on_error(|log| log.write_or_fail(now, bytes, header, write))
+        self.mark_offline_on_error(|log| log.roll_and_write_batch(now, bytes, header, write))
     }
 
     /// Runs one step of an append, and takes the log offline if it fails.
@@ -324,17 +324,17 @@ impl Log {
         })
     }
 
-    fn write_or_fail(
+    fn roll_and_write_batch(
         &mut self,
         now: Timestamp,
         bytes: &[&[u8]],
         header: &BatchHeader,
-        write: Write,
+        write: WriteMode,
     ) -> Result<(), DiskError> {
         if self.should_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
-        if header.base_offset > self.log_end && !self.active().segment.can_hold_offset(header.last_offset()) {
+        if header.base_offset > self.log_end && !self.active_segment().segment.can_hold_offset(header.last_offset()) {
             // Compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
             // so start a new segment at this batch.
             self.roll_at(header.base_offset)?;
@@ -391,7 +391,7 @@ impl Log {
         (!commits).then_some(aborted)
     }
 
-    fn active(&mut self) -> ActiveSegment<'_> {
+    fn active_segment(&mut self) -> ActiveSegment<'_> {
         let partition_dir = &self.partition_dir;
         let segment = self.segments.last_mut().expect("a log should have at least one segment");
         ActiveSegment { segment, partition_dir }
@@ -407,8 +407,8 @@ impl Log {
         // `segment.index.bytes` of an index, and fails to start if the active segment's index is larger.
         if segment.size + header.size as u64 > config.segment_bytes
             || !segment.can_hold_offset(header.last_offset())
-            || segment.offsets.bytes() + 8 > config.segment_index_bytes
-            || segment.time_index.bytes() + 2 * 12 > config.segment_index_bytes
+            || segment.offsets.size_bytes() + 8 > config.segment_index_bytes
+            || segment.time_index.size_bytes() + 2 * 12 > config.segment_index_bytes
         {
             return Ok(true);
         }
@@ -432,7 +432,7 @@ impl Log {
     ///
     /// Fails on a disk error, which takes the log offline.
     pub fn roll(&mut self) -> Result<(), DiskError> {
-        if self.active().segment.size == 0 {
+        if self.active_segment().segment.size == 0 {
             return Ok(());
         }
         let rolled = self.roll_at(self.log_end);
@@ -445,14 +445,14 @@ impl Log {
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
         self.has_unflushed_writes = true;
         let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
-        let ActiveSegment { segment, partition_dir } = self.active();
+        let ActiveSegment { segment, partition_dir } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
         let rolled = segment.base;
         if may_have_holes {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
             let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
-            synced.map_err(DiskError::with_context("sync", || partition_dir.file(rolled, "log")))?;
+            synced.map_err(DiskError::with_context("sync", || partition_dir.segment_file_path(rolled, "log")))?;
         }
         self.store_producers(base)?;
         self.schedule_index_sync(rolled);
@@ -480,7 +480,7 @@ impl Log {
 
     /// Writes a snapshot of the producer state before `offset`. Like Kafka, writes one even if the state is empty.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
-        let file_path = self.partition_dir.file(offset, SNAPSHOT);
+        let file_path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
         let file =
             self.disk.open(&file_path, crate::OpenMode::Truncate).map_err(DiskError::context("create", &file_path))?;
         file.write_all_at(&[&self.producers.to_snapshot()], 0).map_err(DiskError::context("write", &file_path))?;
@@ -495,7 +495,7 @@ impl Log {
 
     /// Expires idle producer IDs.
     pub fn expire_producers(&mut self, now: Monotonic) {
-        self.producers.expire(now, self.config.producer_id_expiration_ms);
+        self.producers.expire_idle_producers(now, self.config.producer_id_expiration_ms);
     }
 
     /// Closes the file descriptors of segments with no unsynced data.

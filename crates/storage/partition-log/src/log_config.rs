@@ -20,7 +20,7 @@ pub struct LogConfig {
     /// Whether `cleanup.policy` contains `delete`.
     pub delete: bool,
     /// Whether `cleanup.policy` contains `compact`, in which case offsets may have gaps.
-    pub compact: bool,
+    pub is_compacted: bool,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_cleanable_ratio_ppm: u64,
     /// `min.compaction.lag.ms`.
@@ -31,7 +31,7 @@ pub struct LogConfig {
     pub delete_retention_ms: i64,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: i64,
-    /// `producer.id.expiration.ms`, enforced by [`ProducerStates::expire`].
+    /// `producer.id.expiration.ms`, enforced by [`ProducerStates::expire_idle_producers`].
     pub producer_id_expiration_ms: i64,
     /// `max.decompressed.message.bytes`: the maximum size of one record of a compressed batch during a timestamp
     /// lookup.
@@ -53,7 +53,7 @@ impl Default for LogConfig {
             retention_bytes: -1,
             tiered: false,
             delete: true,
-            compact: false,
+            is_compacted: false,
             min_cleanable_ratio_ppm: 500_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,

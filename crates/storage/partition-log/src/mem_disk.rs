@@ -9,7 +9,7 @@
 mod file;
 mod names;
 
-use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode};
+use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
 use file::File;
 use names::{DirectoryTree, Node, not_found_error};
 use std::collections::BTreeSet;
@@ -58,8 +58,8 @@ struct DiskState {
     /// Number of reads so far.
     read_count: u64,
     /// Value of `operations` at which a power loss is simulated.
-    power_loss_at: Option<u64>,
-    /// The state of the disk after the power loss scheduled by `power_loss_at`, once it has occurred.
+    power_loss_at_operation: Option<u64>,
+    /// The state of the disk after the power loss scheduled by `power_loss_at_operation`, once it has occurred.
     crashed_disk: Option<FaultyMemDisk>,
     /// Free space in bytes.
     free_bytes: u64,
@@ -108,7 +108,7 @@ impl DiskState {
             faults_triggered: 0,
             operations: 0,
             read_count: 0,
-            power_loss_at: None,
+            power_loss_at_operation: None,
             crashed_disk: None,
             free_bytes: DEFAULT_FREE_BYTES,
             now: Timestamp::default(),
@@ -117,7 +117,7 @@ impl DiskState {
 
     /// Counts a write or sync, and returns an error if the disk has failed.
     fn count_operation(&mut self) -> io::Result<()> {
-        if self.power_loss_at == Some(self.operations) {
+        if self.power_loss_at_operation == Some(self.operations) {
             self.crashed_disk = Some(self.after_power_loss());
         }
         self.operations += 1;
@@ -247,7 +247,7 @@ impl FaultyMemDisk {
     /// that the power loss would leave is saved as a separate disk, which [`FaultyMemDisk::take_crashed_disk`] returns.
     pub fn schedule_power_loss(&self, operations: u64) {
         let mut shared = lock_unpoisoned(&self.shared);
-        shared.power_loss_at = Some(shared.operations + operations);
+        shared.power_loss_at_operation = Some(shared.operations + operations);
     }
 
     /// Returns the disk state left by the scheduled power loss, if it has occurred.
@@ -258,7 +258,7 @@ impl FaultyMemDisk {
 
     /// Returns the number of writes, syncs and directory changes so far.
     #[must_use]
-    pub fn operations(&self) -> u64 {
+    pub fn operation_count(&self) -> u64 {
         lock_unpoisoned(&self.shared).operations
     }
 
@@ -370,18 +370,18 @@ impl Disk for FaultyMemDisk {
         shared.names.create_dir(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let shared = lock_unpoisoned(&self.shared);
         let entry = |(name, node): (&String, &Node)| match node {
-            Node::Dir(_) => Entry { name: name.clone(), is_dir: true, len: 0 },
+            Node::Dir(_) => DirEntry { name: name.clone(), is_dir: true, len: 0 },
             Node::File(number) => {
-                Entry { name: name.clone(), is_dir: false, len: shared.files[*number].cached.len() as u64 }
+                DirEntry { name: name.clone(), is_dir: false, len: shared.files[*number].cached.len() as u64 }
             }
         };
         Ok(shared.names.list(path)?.iter().map(entry).collect())
     }
 
-    fn modified(&self, path: &Path) -> io::Result<Timestamp> {
+    fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         let shared = lock_unpoisoned(&self.shared);
         match shared.names.get(path) {
             Some(Node::File(number)) => Ok(shared.files[number].modified),

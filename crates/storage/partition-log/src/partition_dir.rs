@@ -48,8 +48,8 @@ impl PartitionDirPath {
     }
 
     /// Returns the path of a file of the segment with base offset `base`.
-    pub(crate) fn file(&self, base: Offset, suffix: &str) -> PathBuf {
-        self.join(&crate::file_names::name(base, suffix))
+    pub(crate) fn segment_file_path(&self, base: Offset, suffix: &str) -> PathBuf {
+        self.join(&crate::file_names::segment_file_name(base, suffix))
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
         for path in ["/d/t-0", "t-0", "a/b/t-0", "/t-0"] {
             let dir = PartitionDirPath::from(Path::new(path));
             assert_eq!((dir.path().as_path(), &**dir.name()), (Path::new(path), "t-0"));
-            assert_eq!(dir.file(Offset(7), "log"), Path::new(path).join("00000000000000000007.log"));
+            assert_eq!(dir.segment_file_path(Offset(7), "log"), Path::new(path).join("00000000000000000007.log"));
         }
     }
 }

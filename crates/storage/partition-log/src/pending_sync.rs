@@ -3,7 +3,7 @@
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
-use crate::file_names::path;
+use crate::file_names::segment_file_path;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{Offset, Uuid};
@@ -35,17 +35,17 @@ pub struct UnsyncedWrite {
 impl UnsyncedWrite {
     /// Returns the file, reopening it under the log directory `root` if it was closed. Returns `None` if it was deleted
     /// with its topic, in which case its data is no longer needed.
-    pub(crate) fn file(
+    pub(crate) fn get_or_reopen_file(
         &self,
         disk: &dyn Disk,
         root: &Path,
         key: Option<&WriteAheadKey>,
     ) -> Result<Option<Arc<dyn DiskFile>>, DiskError> {
-        if let Some(file) = self.file.get() {
+        if let Some(file) = self.file.file_if_open() {
             return Ok(Some(file));
         }
         let key = key.expect("a log without a write-ahead key should keep its file open");
-        let path = path(&root.join(&*key.dir_name), self.base, "log");
+        let path = segment_file_path(&root.join(&*key.dir_name), self.base, "log");
         match disk.open(&path, OpenMode::Read) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -81,7 +81,7 @@ impl PendingLogSync {
     /// write gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {
         for write in self.writes.iter().filter(|_| self.is_low_priority) {
-            if let Some(file) = write.file.get() {
+            if let Some(file) = write.file.file_if_open() {
                 file.evict_from_cache(write.start, usize::try_from(write.end - write.start).unwrap_or(usize::MAX));
             }
         }

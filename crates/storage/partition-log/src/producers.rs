@@ -95,24 +95,24 @@ impl ProducerEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerStateError {
     /// The producer is fenced: a newer producer epoch has written to the log.
-    #[error("epoch {actual} of producer {id} is older than the current epoch {current}")]
+    #[error("epoch {batch_epoch} of producer {id} is older than the current epoch {current}")]
     Fenced {
         /// The producer ID.
         id: ProducerId,
         /// The current producer epoch.
         current: ProducerEpoch,
         /// The batch's producer epoch.
-        actual: ProducerEpoch,
+        batch_epoch: ProducerEpoch,
     },
     /// There is a sequence gap before this batch, or it is an old batch that is no longer tracked.
-    #[error("out-of-order sequence {actual} from producer {id}; the last sequence was {last_sequence}")]
+    #[error("out-of-order sequence {base_sequence} from producer {id}; the last sequence was {last_sequence}")]
     OutOfOrderSequence {
         /// The producer ID.
         id: ProducerId,
         /// Sequence number of the producer's last record.
         last_sequence: i32,
         /// The batch's base sequence.
-        actual: i32,
+        base_sequence: i32,
     },
     /// The batch is transactional, but the coordinator knows of no open transaction that includes this partition.
     #[error("producer {id} has no open transaction that includes this partition")]
@@ -127,14 +127,14 @@ pub enum ProducerStateError {
         id: ProducerId,
     },
     /// The coordinator is fenced: a newer coordinator has written a marker for this producer.
-    #[error("coordinator epoch {actual} for producer {id} is older than the current epoch {current}")]
+    #[error("coordinator epoch {marker_coordinator_epoch} for producer {id} is older than the current epoch {current}")]
     CoordinatorFenced {
         /// The producer ID.
         id: ProducerId,
         /// The current coordinator epoch.
         current: i32,
         /// The marker's coordinator epoch.
-        actual: i32,
+        marker_coordinator_epoch: i32,
     },
 }
 
@@ -183,7 +183,7 @@ impl ProducerStates {
     /// # Errors
     ///
     /// See [`ProducerStateError`]. A duplicate is not an error: the original batch is returned.
-    pub fn check(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerStateError> {
+    pub fn validate_batch(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerStateError> {
         // Records that a coordinator writes on behalf of a producer have no sequence number and are already validated.
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
@@ -191,30 +191,35 @@ impl ProducerStates {
         let Some(entry) = self.producers.get(&header.producer_id) else { return Ok(None) };
         let id = header.producer_id;
         if header.producer_epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: header.producer_epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: header.producer_epoch });
         }
         if entry.txn_first_offset.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::NotTransactional { id });
         }
-        let actual = header.base_sequence;
+        let base_sequence = header.base_sequence;
         if header.producer_epoch > entry.epoch {
-            let is_sequence_reset = actual == 0 || entry.epoch.0 < 0;
+            let is_sequence_reset = base_sequence == 0 || entry.epoch.0 < 0;
             return if is_sequence_reset {
                 Ok(None)
             } else {
-                Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, actual })
+                Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, base_sequence })
             };
         }
         let last_sequence = header.last_sequence();
         let repeats = |batch: &&ProducerBatch| {
-            batch.last_sequence == last_sequence && (batch.first_sequence == actual || batch.first_sequence == -1)
+            batch.last_sequence == last_sequence
+                && (batch.first_sequence == base_sequence || batch.first_sequence == -1)
         };
         if let Some(batch) = entry.batches.iter().find(repeats) {
             return Ok(Some(*batch));
         }
         let last = entry.last_sequence();
-        let follows = i64::from(actual) == i64::from(last) + 1 || (actual == 0 && last == i32::MAX);
-        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: last, actual }) }
+        let follows = i64::from(base_sequence) == i64::from(last) + 1 || (base_sequence == 0 && last == i32::MAX);
+        if follows {
+            Ok(None)
+        } else {
+            Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: last, base_sequence })
+        }
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
@@ -292,7 +297,7 @@ impl ProducerStates {
     ///
     /// A producer loaded at startup counts as active at startup. Its real last activity is unknown, because the
     /// snapshot may have been written by Kafka.
-    pub fn expire(&mut self, now: Monotonic, expiration_ms: i64) {
+    pub fn expire_idle_producers(&mut self, now: Monotonic, expiration_ms: i64) {
         let is_live = |entry: &mut ProducerEntry| {
             let idle_since = *entry.idle_since.get_or_insert(now);
             entry.txn_first_offset.is_some() || now < idle_since.plus_millis(expiration_ms)
@@ -310,7 +315,11 @@ impl ProducerStates {
 
     /// Fills in a producer's deduplication window with the `earlier` batches, which precede the tracked ones and must
     /// be ordered oldest first.
-    pub(crate) fn complete(&mut self, id: ProducerId, earlier: impl DoubleEndedIterator<Item = BatchHeader>) {
+    pub(crate) fn backfill_dedup_window(
+        &mut self,
+        id: ProducerId,
+        earlier: impl DoubleEndedIterator<Item = BatchHeader>,
+    ) {
         let Some(entry) = self.producers.get_mut(&id) else { return };
         entry.has_partial_dedup_window = false;
         for header in earlier.rev() {

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 /// Read size in bytes when scanning for a batch.
-const SCAN_BYTES: usize = 4 * 1024;
+const SCAN_BUFFER_BYTES: usize = 4 * 1024;
 /// If two adjacent offset index entries are at least this many bytes apart, lookups assume that the segment holds large
 /// batches with one index entry each. The assumption does not hold if `index.interval.bytes` is larger than this.
-const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BYTES as u64;
+const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BUFFER_BYTES as u64;
 
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
 const CACHED_TAIL_BYTES: u64 = 4 << 20;
@@ -31,7 +31,7 @@ const INITIAL_BUFFER_BATCHES: usize = 4;
 
 /// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Write {
+pub(crate) enum WriteMode {
     /// The batch is written before the append returns. A small batch is written in the same call as any buffered
     /// batches.
     Immediate,
@@ -94,21 +94,21 @@ pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
 impl Segment {
     /// Creates an empty segment. All its files are created immediately, so that Kafka can find them.
     pub(crate) fn create(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) -> Result<Segment, DiskError> {
-        let log = dir.file(base, "log");
+        let log = dir.segment_file_path(base, "log");
         let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::context("create", &log))?;
         for suffix in ["index", "timeindex"] {
-            let index = dir.file(base, suffix);
+            let index = dir.segment_file_path(base, suffix);
             disk.open(&index, OpenMode::Truncate).map_err(DiskError::context("create", &index))?;
         }
         Ok(Segment {
             file: Some(Arc::clone(file.shared_file())),
             max_timestamp: Some((Timestamp::NONE, base)),
-            ..Segment::listed(base, 0)
+            ..Segment::from_dir_listing(base, 0)
         })
     }
 
     /// Creates a segment from a directory listing, with empty indexes.
-    pub(crate) fn listed(base: Offset, size: u64) -> Segment {
+    pub(crate) fn from_dir_listing(base: Offset, size: u64) -> Segment {
         Segment {
             base,
             size,
@@ -144,7 +144,7 @@ impl Segment {
         let file = self.get_or_open_file(disk, dir)?;
         let bytes = self.buffered_bytes();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        let written = written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")));
+        let written = written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")));
         match &written {
             Ok(()) => self.buffered = None,
             Err(error) => self.mark_write_failed(error.clone()),
@@ -163,23 +163,23 @@ impl Segment {
     }
 
     fn get_or_open_file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
-        match self.file.as_ref().and_then(|file| file.get()) {
+        match self.file.as_ref().and_then(|file| file.file_if_open()) {
             Some(file) => Ok(file),
-            None => Ok(self.open(disk, dir)?.get().expect("a newly opened file should still be open")),
+            None => Ok(self.open(disk, dir)?.file_if_open().expect("a newly opened file should still be open")),
         }
     }
 
     /// Returns a reader that stays usable during other operations on the log.
     pub(crate) fn reader(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
         self.write_buffered(disk, dir)?;
-        match self.file.as_ref().and_then(OpenFile::read) {
+        match self.file.as_ref().and_then(OpenFile::new_reader) {
             Some(reader) => Ok(reader),
             None => self.open(disk, dir),
         }
     }
 
     fn open(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
-        let log = dir.file(self.base, "log");
+        let log = dir.segment_file_path(self.base, "log");
         // Never create the file here: if the topic was recreated, this directory now belongs to another log.
         let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::context("open", &log))?;
         self.file = Some(Arc::clone(reader.shared_file()));
@@ -229,15 +229,15 @@ impl Segment {
         disk: &dyn Disk,
         dir: &PartitionDirPath,
         bytes: &[&[u8]],
-        write: Write,
+        write: WriteMode,
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.load_max_timestamp(disk, dir)?;
         // Do not buffer the first batch after a commit. It is often the only batch before the next commit, and
         // buffering it would leave the committer thread to do the writes of all partitions one after another.
-        let may_wait = write == Write::Buffered && self.first_dirty_position.is_some();
-        let ends_buffer = write == Write::Immediate && !self.buffered_bytes().is_empty();
+        let may_wait = write == WriteMode::Buffered && self.first_dirty_position.is_some();
+        let ends_buffer = write == WriteMode::Immediate && !self.buffered_bytes().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
         if !is_buffered || self.buffered_bytes().len() + header.size > BUFFER_BYTES_MAX {
             self.write_buffered(disk, dir)?;
@@ -252,16 +252,16 @@ impl Segment {
                 unwritten.bytes.reserve(INITIAL_BUFFER_BATCHES * header.size);
             }
             bytes.iter().for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
-        } else if write != Write::Deferred {
+        } else if write != WriteMode::Deferred {
             let written = self.get_or_open_file(disk, dir)?.write_all_at(bytes, self.size);
-            written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")))?;
+            written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")))?;
         }
         self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
         if ends_buffer { self.write_buffered(disk, dir) } else { Ok(()) }
     }
 
-    /// Writes the batches appended with [`Write::Deferred`]. `bytes` must contain all of them.
+    /// Writes the batches appended with [`WriteMode::Deferred`]. `bytes` must contain all of them.
     pub(crate) fn write_deferred(
         &mut self,
         disk: &dyn Disk,
@@ -269,7 +269,7 @@ impl Segment {
         bytes: &[u8],
     ) -> Result<(), DiskError> {
         let written = self.get_or_open_file(disk, dir)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")))
+        written.map_err(DiskError::with_context("append to", || dir.segment_file_path(self.base, "log")))
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
@@ -306,7 +306,7 @@ impl Segment {
             let relative_offset = self.relative_offset(header.last_offset());
             let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let entry = OffsetEntry { relative_offset, position };
-            self.offsets.append(disk, || dir.file(self.base, "index"), entry)?;
+            self.offsets.append(disk, || dir.segment_file_path(self.base, "index"), entry)?;
             self.append_time_entry(disk, dir)?;
             self.bytes_since_index_entry = 0;
         }
@@ -320,7 +320,7 @@ impl Segment {
             return Ok(());
         }
         let entry = TimeEntry { timestamp, relative_offset: self.relative_offset(offset) };
-        self.time_index.append(disk, || dir.file(self.base, "timeindex"), entry)
+        self.time_index.append(disk, || dir.segment_file_path(self.base, "timeindex"), entry)
     }
 
     /// Writes the buffered batches and both indexes. `last` adds the final time index entry of a rolled or closed
@@ -335,8 +335,8 @@ impl Segment {
         if last {
             self.append_time_entry(disk, dir)?;
         }
-        self.offsets.flush(disk, &dir.file(self.base, "index"))?;
-        self.time_index.flush(disk, &dir.file(self.base, "timeindex"))
+        self.offsets.flush(disk, &dir.segment_file_path(self.base, "index"))?;
+        self.time_index.flush(disk, &dir.segment_file_path(self.base, "timeindex"))
     }
 
     /// Converts a relative offset from an index entry to an absolute offset.
@@ -365,33 +365,34 @@ impl Segment {
         }
         let mut raw = [0_u8; BATCH_OVERHEAD];
         let file = self.file(disk, dir)?;
-        let read =
-            file.read_at(&mut raw, position).map_err(DiskError::with_context("read", || dir.file(self.base, "log")))?;
+        let read = file
+            .read_at(&mut raw, position)
+            .map_err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log")))?;
         Ok(Some(self.check_batch_bounds(position, BatchHeader::parse(&raw[..read])?)?))
     }
 
     /// Checks that the batch ends within the segment, so that a corrupt length cannot cause a huge allocation.
     fn check_batch_bounds(&self, position: u64, header: BatchHeader) -> Result<BatchHeader, ReadError> {
-        let available = self.size - position;
-        if header.size as u64 <= available {
+        let available_bytes = self.size - position;
+        if header.size as u64 <= available_bytes {
             return Ok(header);
         }
-        let available = usize::try_from(available).unwrap_or(usize::MAX);
-        Err(BatchError::Truncated { needed: header.size, available }.into())
+        let available_bytes = usize::try_from(available_bytes).unwrap_or(usize::MAX);
+        Err(BatchError::Truncated { needed_bytes: header.size, available_bytes }.into())
     }
 
     /// Returns the first batch from position `from` onward for which `predicate` is true.
-    pub(crate) fn scan(
+    pub(crate) fn scan_for_batch(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
         from: u64,
         predicate: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        self.scan_with_buffer(&mut [0; SCAN_BYTES], disk, dir, from, predicate)
+        self.scan_with_buffer(&mut [0; SCAN_BUFFER_BYTES], disk, dir, from, predicate)
     }
 
-    /// Works like [`Segment::scan`], but reads through `window`, which must be large enough for a batch header.
+    /// Works like [`Segment::scan_for_batch`], but reads through `window`, which must be large enough for a batch header.
     fn scan_with_buffer(
         &mut self,
         window: &mut [u8],
@@ -411,7 +412,7 @@ impl Segment {
                 let read_len = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
                 let file = self.file(disk, dir)?;
                 let read = file.read_at(&mut window[..read_len], position);
-                len = read.map_err(DiskError::with_context("read", || dir.file(self.base, "log")))?;
+                len = read.map_err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log")))?;
                 start = position;
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
@@ -431,7 +432,7 @@ impl Segment {
     }
 
     /// Returns the batch that contains `offset`, or the first one after it.
-    pub(crate) fn locate(
+    pub(crate) fn locate_by_offset(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
@@ -483,7 +484,7 @@ impl Segment {
     ) -> Result<Option<LocatedBatch>, ReadError> {
         let from = self.indexed_position_for_offset(disk, dir, offset)?;
         let mut first = None;
-        let found = self.scan(disk, dir, from, |header| {
+        let found = self.scan_for_batch(disk, dir, from, |header| {
             let base_offset = *first.get_or_insert(header.base_offset);
             base_offset > offset || predicate(header)
         });
@@ -491,7 +492,7 @@ impl Segment {
             Err(ReadError::Disk(error)) => Err(error.into()),
             Ok(found) if from == 0 || first.is_some_and(|base_offset| base_offset <= offset) => Ok(found),
             Err(error) if from == 0 => Err(error),
-            _ => self.scan(disk, dir, 0, predicate),
+            _ => self.scan_for_batch(disk, dir, 0, predicate),
         }
     }
 
@@ -514,7 +515,7 @@ impl Segment {
         offset: Offset,
     ) -> Result<u64, DiskError> {
         let base = self.base;
-        let entry = self.offsets.floor(disk, || dir.file(base, "index"), offset.0 - base.0)?;
+        let entry = self.offsets.floor(disk, || dir.segment_file_path(base, "index"), offset.0 - base.0)?;
         Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
     }
 
@@ -527,7 +528,11 @@ impl Segment {
     ) -> Result<u64, DiskError> {
         let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
         let base = self.base;
-        let entry = self.offsets.floor_by(disk, || dir.file(base, "index"), |entry| position_of(entry) <= position)?;
+        let entry = self.offsets.floor_by(
+            disk,
+            || dir.segment_file_path(base, "index"),
+            |entry| position_of(entry) <= position,
+        )?;
         Ok(entry.map_or(0, position_of))
     }
 
@@ -536,9 +541,9 @@ impl Segment {
         match self.max_timestamp(disk, dir) {
             Ok(_) => Ok(()),
             Err(ReadError::Disk(error)) => Err(error),
-            Err(other) => Err(DiskError::with_context("read", || dir.file(self.base, "log"))(std::io::Error::other(
-                other.to_string(),
-            ))),
+            Err(other) => Err(DiskError::with_context("read", || dir.segment_file_path(self.base, "log"))(
+                std::io::Error::other(other.to_string()),
+            )),
         }
     }
 
@@ -577,8 +582,8 @@ impl Segment {
         if newest.0 >= 0 {
             return Ok(newest);
         }
-        let log = dir.file(self.base, "log");
-        Ok(disk.modified(&log).map_err(DiskError::context("read the modification time of", &log))?)
+        let log = dir.segment_file_path(self.base, "log");
+        Ok(disk.modified_time(&log).map_err(DiskError::context("read the modification time of", &log))?)
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.
@@ -603,18 +608,19 @@ impl Segment {
         // Start from the last time index entry with a timestamp below `time`. All records up to that entry are older
         // than `time` and can be skipped.
         let base = self.base;
-        let entry = self.time_index.floor(disk, || dir.file(base, "timeindex"), time.0.saturating_sub(1))?;
+        let entry =
+            self.time_index.floor(disk, || dir.segment_file_path(base, "timeindex"), time.0.saturating_sub(1))?;
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
             // As with the offset index, verify that the batch matches the entry.
-            if let Some(batch) = self.locate(disk, dir, offset)?
+            if let Some(batch) = self.locate_by_offset(disk, dir, offset)?
                 && batch.header.max_timestamp == entry.timestamp
             {
                 position = batch.position;
             }
         }
-        self.scan(disk, dir, position, |header| header.max_timestamp >= time)
+        self.scan_for_batch(disk, dir, position, |header| header.max_timestamp >= time)
     }
 
     /// Restores the indexing state as if all batches up to and including `header` had just been indexed. `header` must
@@ -633,7 +639,7 @@ impl Segment {
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
     pub(crate) fn truncate(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, size: u64) -> Result<(), DiskError> {
-        let log = dir.file(self.base, "log");
+        let log = dir.segment_file_path(self.base, "log");
         let file = self.file(disk, dir)?;
         file.set_len(size).map_err(DiskError::context("cut", &log))?;
         self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
@@ -642,9 +648,10 @@ impl Segment {
         self.first_append_position =
             if self.first_append_position < size { self.first_append_position } else { u64::MAX };
         let beyond = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0) >= size;
-        self.offsets.truncate(disk, &dir.file(self.base, "index"), beyond)?;
+        self.offsets.truncate(disk, &dir.segment_file_path(self.base, "index"), beyond)?;
         let last = self.offsets.last().map_or(-1, |entry| entry.relative_offset);
-        self.time_index.truncate(disk, &dir.file(self.base, "timeindex"), |entry| entry.relative_offset > last)?;
+        self.time_index
+            .truncate(disk, &dir.segment_file_path(self.base, "timeindex"), |entry| entry.relative_offset > last)?;
         self.max_timestamp = None;
         self.first_timestamp = None;
         self.restore_bytes_since_index();

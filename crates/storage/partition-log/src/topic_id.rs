@@ -9,7 +9,7 @@ use std::path::Path;
 use types::Uuid;
 
 /// Name of the file in a partition directory.
-pub(crate) const FILE: &str = "partition.metadata";
+pub(crate) const PARTITION_METADATA_FILE: &str = "partition.metadata";
 /// Maximum number of differing bytes for the file to count as corrupt rather than as another topic's.
 const MAX_CORRUPT_BYTES: usize = 2;
 
@@ -39,7 +39,7 @@ fn parse_topic_id(text: &str) -> Option<Uuid> {
 ///
 /// Fails on a disk error or if the file contains no topic ID.
 pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
-    let file = dir.join(FILE);
+    let file = dir.join(PARTITION_METADATA_FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else { return Ok(None) };
     let malformed = LogError::Malformed { path: file, reason: "topic_id is missing".into() };
     parse_topic_id(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
@@ -50,8 +50,8 @@ pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
 /// # Errors
 ///
 /// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
-pub fn owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
-    let file = dir.join(FILE);
+pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+    let file = dir.join(PARTITION_METADATA_FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else {
         return Ok(Owner::Unassigned);
     };
@@ -80,10 +80,10 @@ pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
     found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
 
-/// Works like [`owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use this if the
+/// Works like [`read_dir_owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use this if the
 /// directory is known to have belonged to that topic.
-pub(crate) fn owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
-    match owner(disk, dir, id) {
+pub(crate) fn read_owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+    match read_dir_owner(disk, dir, id) {
         Err(LogError::Malformed { path, reason }) => {
             let bytes = disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
             if is_corrupt(&bytes, id) { Ok(Owner::Expected) } else { Err(LogError::Malformed { path, reason }) }
@@ -94,29 +94,29 @@ pub(crate) fn owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -
 
 #[cfg(test)]
 mod tests {
-    use super::{Owner, owner, partition_metadata_text};
+    use super::{Owner, partition_metadata_text, read_dir_owner};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
     use std::path::Path;
     use types::{SeededRng, Uuid};
 
-    fn owner_of(bytes: &[u8], id: Uuid) -> Result<Owner, LogError> {
+    fn owner_from_file_contents(bytes: &[u8], id: Uuid) -> Result<Owner, LogError> {
         let disk = FaultyMemDisk::new(1);
         let dir = Path::new("/d/t-0");
         disk.create_dir(dir).unwrap();
         disk.open(&dir.join("partition.metadata"), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
-        owner(&disk, dir, id)
+        read_dir_owner(&disk, dir, id)
     }
 
     #[test]
     fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
         let intact = partition_metadata_text(id).into_bytes();
-        assert_eq!(owner_of(&intact, id).unwrap(), Owner::Expected);
+        assert_eq!(owner_from_file_contents(&intact, id).unwrap(), Owner::Expected);
         for at in 0..intact.len() {
             for bit in 0..8 {
                 let mut turned = intact.clone();
                 turned[at] ^= 1 << bit;
-                match owner_of(&turned, id) {
+                match owner_from_file_contents(&turned, id) {
                     // The flip is in an ignored part of the file, or in the unused bits of the last digit.
                     Ok(Owner::Expected) => {}
                     Err(LogError::Malformed { reason, .. }) => {
@@ -131,7 +131,10 @@ mod tests {
     #[test]
     fn different_topic_id_is_reported_as_other_topic_not_as_corruption() {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
-        assert_eq!(owner_of(partition_metadata_text(other).as_bytes(), id).unwrap(), Owner::OtherTopic(other));
-        assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::Unassigned);
+        assert_eq!(
+            owner_from_file_contents(partition_metadata_text(other).as_bytes(), id).unwrap(),
+            Owner::OtherTopic(other)
+        );
+        assert_eq!(read_dir_owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::Unassigned);
     }
 }

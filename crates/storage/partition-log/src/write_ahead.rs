@@ -54,9 +54,9 @@ pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 /// both areas must be replayed.
 pub const AREA_BYTES: u64 = 64 << 20;
 /// Alignment of blocks and control slots, so that no page with durable data is rewritten.
-const ALIGN: u64 = 4_096;
+const ALIGNMENT_BYTES: u64 = 4_096;
 /// Position of the first area.
-const FIRST_AREA_POSITION: u64 = 2 * ALIGN;
+const FIRST_AREA_POSITION: u64 = 2 * ALIGNMENT_BYTES;
 /// The file is extended with zeros in steps of this many bytes, ahead of the blocks being written. Most writes then
 /// leave the file length unchanged, so syncing them needs no file system journal commit.
 const GROW_BYTES: u64 = 1 << 20;
@@ -64,17 +64,17 @@ const GROW_BYTES: u64 = 1 << 20;
 /// padding.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of each area reserved for truncation records.
-const RESERVE_BYTES: u64 = 16 * ALIGN;
+const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
 /// The buffer used for a commit round is kept for the next round only if its capacity is at most this many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of segments that are synced individually.
 const FILES_MAX: usize = 8;
-/// Number of consecutive rounds, each starting within [`BUSY_GAP`] of the previous one, after which a log directory
+/// Number of consecutive rounds, each starting within [`MAX_BUSY_ROUND_INTERVAL`] of the previous one, after which a log directory
 /// counts as busy.
-const BUSY_ROUNDS: u32 = 16;
+const BUSY_THRESHOLD_ROUNDS: u32 = 16;
 /// Maximum time between commit rounds for a log directory to count as busy. It is shorter than the interval at which
 /// `acks=1` records are committed, so such traffic alone does not make a directory busy.
-const BUSY_GAP: Duration = Duration::from_millis(8);
+const MAX_BUSY_ROUND_INTERVAL: Duration = Duration::from_millis(8);
 
 /// The write-ahead file of a log directory. The committer appends one block per commit round. Space can be reclaimed
 /// ("retired") concurrently by syncing the segments.
@@ -83,7 +83,7 @@ pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     area_bytes: u64,
-    inner: Mutex<Inner>,
+    inner: Mutex<WalState>,
     /// Held while the segments of an area are synced to free that area, so that only one thread frees space at a time.
     retire_lock: Mutex<()>,
     /// Held by a commit round from the start of its syncs until any resulting error has been recorded.
@@ -93,7 +93,7 @@ pub struct WriteAheadLog {
 }
 
 #[derive(Debug)]
-struct Inner {
+struct WalState {
     file: Option<Arc<dyn DiskFile>>,
     /// Position up to which the file has been written, including padding.
     allocated_bytes: u64,
@@ -135,7 +135,7 @@ impl WalArea {
 
     /// Starts an empty block, reusing `buffer`.
     fn start_block(&self, buffer: Vec<u8>) -> Vec<u8> {
-        let mut buffer = block::start(buffer);
+        let mut buffer = block::start_block(buffer);
         if self.block_count == 0 && self.prev_block_count > 0 {
             put_prev_block_count(&mut buffer, self.prev_block_count);
         }
@@ -159,7 +159,7 @@ impl WriteAheadLog {
     #[must_use]
     pub fn with_area_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, area_bytes: u64) -> Self {
         let first_live_generation = rng.next_u64() >> 1;
-        let inner = Inner {
+        let inner = WalState {
             file: None,
             allocated_bytes: 0,
             control: WalControlRecord { sequence: 0, first_live_generation, area_bytes },
@@ -182,7 +182,7 @@ impl WriteAheadLog {
 
     /// Locks the state. Mutex poisoning is ignored, because the log directory's recorded error prevents any use of
     /// state that a panicking thread left inconsistent.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, WalState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -193,7 +193,7 @@ impl WriteAheadLog {
     /// Runs `work` unless an earlier error was recorded, and records its error. Failed operations are never retried.
     fn run_unless_failed<T>(
         &self,
-        work: impl FnOnce(&Self, &mut Inner) -> Result<T, DiskError>,
+        work: impl FnOnce(&Self, &mut WalState) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
         let mut inner = self.lock();
         if let Some(error) = &inner.failed {
@@ -216,21 +216,21 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// Returns the first failure.
-    pub fn check(&self) -> Result<(), DiskError> {
+    pub fn check_not_failed(&self) -> Result<(), DiskError> {
         self.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits until the commit round in progress has recorded its result, and then runs [`WriteAheadLog::check`].
+    /// Waits until the commit round in progress has recorded its result, and then runs [`WriteAheadLog::check_not_failed`].
     ///
     /// Call this after syncing a file concurrently with a commit round. The kernel may have reported a write error to
     /// the round instead, so a successful sync can be trusted only if this check passes.
     ///
     /// # Errors
     ///
-    /// Fails in the same cases as [`WriteAheadLog::check`].
+    /// Fails in the same cases as [`WriteAheadLog::check_not_failed`].
     pub fn wait_for_commit_and_check(&self) -> Result<(), DiskError> {
         drop(self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner));
-        self.check()
+        self.check_not_failed()
     }
 
     /// Runs `sync`, which performs the syncs of one commit round, and records any error that it returns. Does not run
@@ -238,15 +238,15 @@ impl WriteAheadLog {
     ///
     /// # Errors
     ///
-    /// Returns the error of `sync`, or fails as [`WriteAheadLog::check`] does.
+    /// Returns the error of `sync`, or fails as [`WriteAheadLog::check_not_failed`] does.
     pub fn run_commit<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
         let _guard = self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        self.check()?;
+        self.check_not_failed()?;
         let done = sync();
         if let Err(error) = &done {
             self.mark_failed(error);
         }
-        self.check()?;
+        self.check_not_failed()?;
         done
     }
 
@@ -254,13 +254,14 @@ impl WriteAheadLog {
     pub fn on_commit_start(&self, now: Monotonic) {
         let mut inner = self.lock();
         let (last, in_a_row) = inner.commit_streak;
-        inner.commit_streak = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
+        inner.commit_streak =
+            (now, if now.since(last) <= MAX_BUSY_ROUND_INTERVAL { in_a_row.saturating_add(1) } else { 1 });
     }
 
     /// Returns whether commit rounds are following each other closely. If they are not, small commits bypass the
     /// write-ahead file: it would save little, and the segments then hold all durable data on their own.
     pub(crate) fn is_busy(&self) -> bool {
-        self.lock().commit_streak.1 >= BUSY_ROUNDS
+        self.lock().commit_streak.1 >= BUSY_THRESHOLD_ROUNDS
     }
 
     /// Returns the maximum round size in bytes, which is guaranteed to fit in an empty area.
@@ -282,7 +283,7 @@ impl WriteAheadLog {
         self.run_unless_failed(|this, inner| this.append_locked(inner, tickets))
     }
 
-    fn append_locked(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
+    fn append_locked(&self, inner: &mut WalState, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
         // or overwritten, and crash recovery must not restore those bytes.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_truncation_count != self.truncation_count()) {
@@ -291,20 +292,20 @@ impl WriteAheadLog {
         let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
         let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
         let size: u64 = writes.map(|write| write.end - write.start).sum();
-        if inner.active.end + size + RESERVE_BYTES > self.area_bytes {
+        if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.area_bytes {
             inner.buffer = buffer;
             return Ok(false);
         }
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
-                if let Some(file) = write.file(self.disk.as_ref(), &self.root, Some(key))? {
+                if let Some(file) = write.get_or_reopen_file(self.disk.as_ref(), &self.root, Some(key))? {
                     let put = put_data_record(&mut buffer, key, write, file.as_ref());
                     put.map_err(DiskError::context("read a segment in", &self.root))?;
                 }
             }
         }
-        if self.block_bytes(buffer.len()) + inner.active.end + RESERVE_BYTES > self.area_bytes {
+        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES > self.area_bytes {
             inner.buffer = buffer;
             return Ok(false);
         }
@@ -322,11 +323,11 @@ impl WriteAheadLog {
     }
 
     fn block_bytes(&self, len: usize) -> u64 {
-        (len as u64).next_multiple_of(ALIGN)
+        (len as u64).next_multiple_of(ALIGNMENT_BYTES)
     }
 
-    fn write_block(&self, inner: &mut Inner, buffer: &mut [u8]) -> Result<(), DiskError> {
-        let file = self.file(inner)?;
+    fn write_block(&self, inner: &mut WalState, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let file = self.get_or_open_file(inner)?;
         seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
         let position = FIRST_AREA_POSITION + inner.active.index * self.area_bytes + inner.active.end;
@@ -350,7 +351,7 @@ impl WriteAheadLog {
         Ok(())
     }
 
-    fn file(&self, inner: &mut Inner) -> Result<Arc<dyn DiskFile>, DiskError> {
+    fn get_or_open_file(&self, inner: &mut WalState) -> Result<Arc<dyn DiskFile>, DiskError> {
         if let Some(file) = &inner.file {
             return Ok(Arc::clone(file));
         }
@@ -384,7 +385,7 @@ impl WriteAheadLog {
 
     fn record_truncation_locked(
         &self,
-        inner: &mut Inner,
+        inner: &mut WalState,
         key: &WriteAheadKey,
         base: Offset,
         position: u64,
@@ -465,7 +466,7 @@ impl WriteAheadLog {
         })
     }
 
-    fn retire_all(&self, inner: &mut Inner) -> Result<(), DiskError> {
+    fn retire_all(&self, inner: &mut WalState) -> Result<(), DiskError> {
         self.disk.sync_filesystem(&self.root).map_err(DiskError::context("sync the file system of", &self.root))?;
         let generation = inner.active.generation + 1;
         self.write_control(inner, generation)?;
@@ -482,7 +483,7 @@ impl WriteAheadLog {
                 .map_err(DiskError::context("sync the file system of", &self.root));
         }
         for (dir, base) in segments {
-            let path = crate::file_names::path(&self.root.join(&**dir), *base, "log");
+            let path = crate::file_names::segment_file_path(&self.root.join(&**dir), *base, "log");
             match self.disk.open(&path, OpenMode::Read) {
                 Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::context("sync", &path))?,
                 // The segment was deleted in the meantime, so its data is no longer needed.
@@ -501,9 +502,9 @@ impl WriteAheadLog {
         file.sync_data()
     }
 
-    fn write_control(&self, inner: &mut Inner, live_from: u64) -> Result<(), DiskError> {
+    fn write_control(&self, inner: &mut WalState, live_from: u64) -> Result<(), DiskError> {
         let path = self.path();
-        let file = self.file(inner)?;
+        let file = self.get_or_open_file(inner)?;
         inner.control.sequence += 1;
         inner.control.first_live_generation = live_from;
         let slot = inner.control.encode();
@@ -524,7 +525,7 @@ impl WriteAheadLog {
     pub fn remove(&self) -> Result<(), DiskError> {
         self.run_unless_failed(|this, inner| {
             inner.file = None;
-            remove(this.disk.as_ref(), &this.root)?;
+            remove_wal_file(this.disk.as_ref(), &this.root)?;
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_bytes = 0;
             inner.control = WalControlRecord { sequence: 0, first_live_generation, area_bytes: this.area_bytes };
@@ -536,7 +537,7 @@ impl WriteAheadLog {
 }
 
 /// Removes a log directory's write-ahead file. Returns whether it existed.
-pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
+pub(crate) fn remove_wal_file(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
     let path = root.join(WRITE_AHEAD_FILE);
     match disk.remove_file(&path) {
         Ok(()) => {

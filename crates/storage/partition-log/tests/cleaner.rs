@@ -26,7 +26,7 @@ struct Case {
     stages: Vec<Files>,
 }
 
-fn cases() -> Vec<Case> {
+fn parse_golden_cases() -> Vec<Case> {
     let mut cases: Vec<Case> = Vec::new();
     for line in GOLDEN.lines() {
         if let Some(head) = line.strip_prefix("# ") {
@@ -40,19 +40,23 @@ fn cases() -> Vec<Case> {
             Some(_) => case.stages.push(Files::new()),
             None => {
                 let (name, hex) = line.split_once(' ').expect("the line should have a name and hex bytes");
-                case.stages.last_mut().expect("a stage line should come first").insert(name.to_owned(), bytes(hex));
+                case.stages
+                    .last_mut()
+                    .expect("a stage line should come first")
+                    .insert(name.to_owned(), decode_hex(hex));
             }
         }
     }
     cases
 }
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
 }
 
 fn config(case: &Case) -> LogConfig {
-    let mut config = LogConfig { compact: true, delete: false, min_cleanable_ratio_ppm: 0, ..LogConfig::default() };
+    let mut config =
+        LogConfig { is_compacted: true, delete: false, min_cleanable_ratio_ppm: 0, ..LogConfig::default() };
     for setting in case.config.split(' ') {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         match name {
@@ -91,8 +95,8 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
 }
 
 /// Returns all files of the partition directory, sorted by name.
-fn files(disk: &FaultyMemDisk) -> Files {
-    let entries = disk.list(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail").into_iter();
+fn read_partition_files(disk: &FaultyMemDisk) -> Files {
+    let entries = disk.list_entries(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail").into_iter();
     let read = |name: &str| {
         disk.read(&Path::new(PARTITION_DIR).join(name))
             .expect("the in-memory disk should not fail")
@@ -183,7 +187,7 @@ fn parse_step_param(step: &str, name: &str) -> i64 {
 #[test]
 fn compaction_output_matches_kafka() {
     let mut cleanings = 0;
-    for case in cases() {
+    for case in parse_golden_cases() {
         let (mut stage, mut waited) = (0, 0);
         for step in case.steps.split("; ") {
             if let Some(ms) = step.strip_prefix("wait ") {
@@ -222,7 +226,7 @@ fn compaction_output_matches_kafka() {
                     .iter()
                     .for_each(|old| old.remove(disk.as_ref()).expect("the in-memory disk should not fail"));
             }
-            assert_eq!(format_files(&files(&disk)), format_files(after), "{context}");
+            assert_eq!(format_files(&read_partition_files(&disk)), format_files(after), "{context}");
             cleanings += 1;
         }
     }
@@ -267,7 +271,7 @@ fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>
 }
 
 fn small_segment_options(recovery_point: Offset) -> LogOptions {
-    let config = LogConfig { compact: true, delete: false, segment_bytes: 600, ..LogConfig::default() };
+    let config = LogConfig { is_compacted: true, delete: false, segment_bytes: 600, ..LogConfig::default() };
     LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: Arc::new(LogConfig { index_interval_bytes: 100, min_cleanable_ratio_ppm: 0, ..config }),
@@ -279,14 +283,14 @@ fn small_segment_options(recovery_point: Offset) -> LogOptions {
 }
 
 fn append(log: &mut Log, batch: &[u8]) {
-    log.append(Timestamp(0), &ValidBatch::internal(batch).expect("the batch should parse"), LeaderEpoch(0))
+    log.append(Timestamp(0), &ValidBatch::from_internal_batch(batch).expect("the batch should parse"), LeaderEpoch(0))
         .expect("the in-memory disk should not fail");
 }
 
 /// Returns the latest committed value of each key, as a `read_committed` consumer sees it.
-fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
+fn latest_committed_values(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (mut at, end, mut found) = (log.log_start(), log.log_end(), BTreeMap::new());
-    let aborted = log.aborted(at, end).expect("the in-memory disk should not fail");
+    let aborted = log.aborted_transactions(at, end).expect("the in-memory disk should not fail");
     while at < end {
         let slice = log.read(at, end, 1 << 20, true).expect("the in-memory disk should not fail");
         let bytes = log.read_slice(&slice).expect("the in-memory disk should not fail");
@@ -345,16 +349,20 @@ fn power_loss_during_compaction_preserves_latest_value_of_each_key() {
         for operations in 0.. {
             let (disk, mut log, newest) = sample_log(seed);
             let recovery_point = log.recovery_point();
-            assert_eq!(read_all(&mut log), newest, "before compaction");
+            assert_eq!(latest_committed_values(&mut log), newest, "before compaction");
             disk.schedule_power_loss(operations);
             assert!(run_cleaner(&disk, &mut log, Timestamp(1_000)));
             let before = log.size_bytes();
-            assert_eq!(read_all(&mut log), newest, "seed {seed}: after compaction");
+            assert_eq!(latest_committed_values(&mut log), newest, "seed {seed}: after compaction");
             let Some(left) = disk.take_crashed_disk() else { break };
             let left: Arc<dyn Disk> = Arc::new(left);
             let (mut again, _) = Log::open(Arc::clone(&left), small_segment_options(recovery_point))
                 .expect("the in-memory disk should not fail");
-            assert_eq!(read_all(&mut again), newest, "seed {seed}, power loss after {operations} operations");
+            assert_eq!(
+                latest_committed_values(&mut again),
+                newest,
+                "seed {seed}, power loss after {operations} operations"
+            );
             assert!(again.size_bytes() >= before, "nothing that compaction retained should be lost");
             power_losses += 1;
         }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thalweg_partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogDir, LogDirState, LogOptions, OpenMode, PartitionDir, ProducerStates,
-    Recovery, TxnEntry, parse_file_name,
+    RecoveryStats, TxnEntry, parse_file_name,
 };
 use types::{Offset, Timestamp};
 
@@ -23,13 +23,13 @@ fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
-fn load(disk: &FaultyMemDisk, from: &Path, to: &Path) {
+fn copy_dir_to_mem_disk(disk: &FaultyMemDisk, from: &Path, to: &Path) {
     disk.create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            load(disk, &entry.path(), &target);
+            copy_dir_to_mem_disk(disk, &entry.path(), &target);
         } else {
             let file = disk.open(&target, OpenMode::Truncate).unwrap();
             file.write_all_at(&[&fs::read(entry.path()).unwrap()], 0).unwrap();
@@ -37,14 +37,14 @@ fn load(disk: &FaultyMemDisk, from: &Path, to: &Path) {
     }
 }
 
-fn data() -> (FaultyMemDisk, LogDirState) {
+fn load_golden_log_dir() -> (FaultyMemDisk, LogDirState) {
     let disk = FaultyMemDisk::new(1);
-    load(&disk, &golden_dir().join("data"), Path::new("/d"));
+    copy_dir_to_mem_disk(&disk, &golden_dir().join("data"), Path::new("/d"));
     let (_, state) = LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
     (disk, state)
 }
 
-fn dir(topic: &str) -> PathBuf {
+fn partition_dir(topic: &str) -> PathBuf {
     Path::new("/d").join(format!("{topic}-0"))
 }
 
@@ -56,15 +56,15 @@ fn config(topic: &str) -> LogConfig {
         "rolled" => 500,
         _ => 4_096,
     };
-    LogConfig { index_interval_bytes, compact: topic == "compacted", ..LogConfig::default() }
+    LogConfig { index_interval_bytes, is_compacted: topic == "compacted", ..LogConfig::default() }
 }
 
-fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, had_clean_shutdown: bool) -> (Log, Recovery) {
+fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, had_clean_shutdown: bool) -> (Log, RecoveryStats) {
     let tp = types::TopicPartition::new(topic, 0);
     let log_start = state.log_start_offsets.0.get(&tp).copied().unwrap_or(Offset::ZERO);
     let recovery_point = if had_clean_shutdown { state.recovery_points.0[&tp] } else { Offset::ZERO };
     let options = LogOptions {
-        partition_dir: dir(topic).into(),
+        partition_dir: partition_dir(topic).into(),
         config: config(topic).into(),
         recovery_point,
         log_start,
@@ -76,7 +76,7 @@ fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, had_clean_shutdo
 
 /// The Kafka broker's responses for one partition.
 #[derive(Default)]
-struct Expected {
+struct ExpectedPartition {
     start: i64,
     end: i64,
     max_timestamp: (i64, i64),
@@ -87,7 +87,7 @@ struct Expected {
     producers: Vec<(i64, i16, i32)>,
 }
 
-fn expected() -> BTreeMap<String, Expected> {
+fn expected_partitions() -> BTreeMap<String, ExpectedPartition> {
     let mut all = BTreeMap::new();
     let mut topic = String::new();
     for line in fs::read_to_string(golden_dir().join("expected.txt")).unwrap().lines() {
@@ -95,7 +95,10 @@ fn expected() -> BTreeMap<String, Expected> {
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         if words[0] == "partition" {
             topic = words[1].trim_end_matches("-0").to_owned();
-            all.insert(topic.clone(), Expected { start: number(3), end: number(5), ..Expected::default() });
+            all.insert(
+                topic.clone(),
+                ExpectedPartition { start: number(3), end: number(5), ..ExpectedPartition::default() },
+            );
             continue;
         }
         let known = all.get_mut(&topic).unwrap();
@@ -112,7 +115,7 @@ fn expected() -> BTreeMap<String, Expected> {
 }
 
 /// Returns the offset, timestamp, epoch, key and value of each data record from `from` onward.
-fn read(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
+fn read_records(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
     let (mut at, mut records) = (Offset(from), Vec::new());
     while at < log.log_end() {
         let slice = log.read(at, log.log_end(), 700, true).unwrap();
@@ -138,9 +141,9 @@ fn read(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
     records
 }
 
-fn assert_matches_kafka(log: &mut Log, topic: &str, known: &Expected) {
+fn assert_matches_kafka(log: &mut Log, topic: &str, known: &ExpectedPartition) {
     assert_eq!((log.log_start().0, log.log_end().0), (known.start, known.end), "{topic}");
-    assert_eq!(read(log, known.start), known.records, "{topic}");
+    assert_eq!(read_records(log, known.start), known.records, "{topic}");
     for from in known.start..known.end {
         let first = known.records.iter().find(|record| record.0 >= from);
         let slice = log.read(Offset(from), log.log_end(), 1, true).unwrap();
@@ -190,7 +193,7 @@ fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
     all
 }
 
-fn rows(states: &ProducerStates) -> Vec<[i64; 8]> {
+fn producer_state_rows(states: &ProducerStates) -> Vec<[i64; 8]> {
     let row = |(id, entry): (types::ProducerId, &thalweg_partition_log::ProducerEntry)| {
         let last = entry.batches.back();
         [
@@ -209,13 +212,13 @@ fn rows(states: &ProducerStates) -> Vec<[i64; 8]> {
 
 #[test]
 fn kafka_log_dir_is_loaded() {
-    let (_, state) = data();
+    let (_, state) = load_golden_log_dir();
     assert!(state.clean_shutdown.unwrap().broker_epoch > 0);
     let live = |name: &(String, PartitionDir)| matches!(&name.1, PartitionDir::Live(tp) if name.0 == tp.to_string());
     assert_eq!(state.partitions.iter().filter(|partition| live(partition)).count(), TOPICS.len());
     assert!(state.partitions.iter().any(|(_, dir)| matches!(dir, PartitionDir::Deleted(tp) if &*tp.topic == "gone")));
     assert!(state.unknown.is_empty());
-    let known = expected();
+    let known = expected_partitions();
     for topic in TOPICS {
         let tp = types::TopicPartition::new(topic, 0);
         assert_eq!(state.high_watermarks.0[&tp].0, known[topic].end);
@@ -224,11 +227,11 @@ fn kafka_log_dir_is_loaded() {
 
 #[test]
 fn clean_start_of_kafka_log_dir_returns_same_data_without_recovery_scan() {
-    let known = expected();
-    let (disk, state) = data();
+    let known = expected_partitions();
+    let (disk, state) = load_golden_log_dir();
     for topic in TOPICS {
         let (mut log, recovery) = open(&disk, &state, topic, true);
-        assert_eq!(recovery, Recovery::default(), "{topic}");
+        assert_eq!(recovery, RecoveryStats::default(), "{topic}");
         assert_matches_kafka(&mut log, topic, &known[topic]);
         assert!(log.read_topic_id().unwrap().is_some());
     }
@@ -236,8 +239,8 @@ fn clean_start_of_kafka_log_dir_returns_same_data_without_recovery_scan() {
 
 #[test]
 fn recovery_of_kafka_log_dir_returns_same_data_as_kafka() {
-    let known = expected();
-    let (disk, state) = data();
+    let known = expected_partitions();
+    let (disk, state) = load_golden_log_dir();
     for topic in TOPICS {
         let (mut log, recovery) = open(&disk, &state, topic, false);
         assert_eq!(recovery.truncated_bytes, 0, "{topic}");
@@ -249,14 +252,14 @@ fn recovery_of_kafka_log_dir_returns_same_data_as_kafka() {
 #[test]
 fn producer_snapshots_match_kafka_dump() {
     let dumped = dumped_producers();
-    let (disk, _) = data();
+    let (disk, _) = load_golden_log_dir();
     for topic in TOPICS {
-        for entry in disk.list(&dir(topic)).unwrap() {
+        for entry in disk.list_entries(&partition_dir(topic)).unwrap() {
             let Some((offset, "snapshot")) = parse_file_name(&entry.name) else { continue };
-            let bytes = disk.read(&dir(topic).join(&entry.name)).unwrap().unwrap();
+            let bytes = disk.read(&partition_dir(topic).join(&entry.name)).unwrap().unwrap();
             let states = ProducerStates::from_snapshot(&bytes).unwrap();
             let expected = dumped.get(&(topic.to_owned(), offset.0)).cloned().unwrap_or_default();
-            assert_eq!(rows(&states), expected, "{topic} {offset}");
+            assert_eq!(producer_state_rows(&states), expected, "{topic} {offset}");
             assert_eq!(states.to_snapshot(), bytes, "{topic} {offset}: the snapshot should match Kafka's");
         }
     }
@@ -268,20 +271,21 @@ fn replayed_producer_state_matches_last_kafka_snapshot() {
     // Only these topics can be compared. The remaining test topics have producers that expired while Kafka ran (their
     // records date from 2023), or batches that compaction removed.
     for topic in ["rolled", "trimmed", "txn"] {
-        let (disk, state) = data();
+        let (disk, state) = load_golden_log_dir();
         let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0)];
-        for entry in disk.list(&dir(topic)).unwrap() {
+        for entry in disk.list_entries(&partition_dir(topic)).unwrap() {
             if entry.name.ends_with(".snapshot") {
-                disk.remove_file(&dir(topic).join(entry.name)).unwrap();
+                disk.remove_file(&partition_dir(topic).join(entry.name)).unwrap();
             }
         }
         let (log, _) = open(&disk, &state, topic, true);
-        assert_eq!(&rows(log.producers()), known, "{topic}");
+        assert_eq!(&producer_state_rows(log.producers()), known, "{topic}");
     }
-    let (disk, state) = data();
-    let known = expected();
+    let (disk, state) = load_golden_log_dir();
+    let known = expected_partitions();
     let (log, _) = open(&disk, &state, "epochs", true);
-    let found: Vec<_> = rows(log.producers()).iter().map(|row| (row[0], row[1] as i16, row[6] as i32)).collect();
+    let found: Vec<_> =
+        producer_state_rows(log.producers()).iter().map(|row| (row[0], row[1] as i16, row[6] as i32)).collect();
     assert_eq!(found, known["epochs"].producers);
 }
 
@@ -291,10 +295,10 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
     // rewrote them by compaction.
     for topic in ["codecs", "rolled", "trimmed", "txn"] {
         for clean in [true, false] {
-            let (disk, state) = data();
+            let (disk, state) = load_golden_log_dir();
             let mut kafkas = BTreeMap::new();
-            for entry in disk.list(&dir(topic)).unwrap() {
-                let file = dir(topic).join(&entry.name);
+            for entry in disk.list_entries(&partition_dir(topic)).unwrap() {
+                let file = partition_dir(topic).join(&entry.name);
                 if entry.name.ends_with("index") {
                     kafkas.insert(entry.name, disk.read(&file).unwrap().unwrap());
                     disk.remove_file(&file).unwrap();
@@ -311,7 +315,7 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
                 // A removed `.txnindex` is rebuilt only after an unclean shutdown. After a clean shutdown, a missing
                 // file is taken to mean that the segment has no aborted transactions.
                 if !name.ends_with("txnindex") || !clean {
-                    let ours = disk.read(&dir(topic).join(&name)).unwrap();
+                    let ours = disk.read(&partition_dir(topic).join(&name)).unwrap();
                     assert_eq!(ours.as_ref(), Some(&bytes), "{topic} {name} clean={clean}");
                 }
             }
@@ -324,10 +328,10 @@ fn aborted_transactions_match_kafka_dump() {
     let dumped = fs::read_to_string(golden_dir().join("dumped.txt")).unwrap();
     let lines: Vec<&str> = dumped.lines().filter(|line| line.contains(".txnindex ")).collect();
     for clean in [true, false] {
-        let (disk, state) = data();
+        let (disk, state) = load_golden_log_dir();
         let (mut log, _) = open(&disk, &state, "txn", clean);
         let end = log.log_end();
-        let found = log.aborted(Offset::ZERO, end).unwrap();
+        let found = log.aborted_transactions(Offset::ZERO, end).unwrap();
         let format_entry = |entry: &TxnEntry| {
             format!(
                 "producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
@@ -338,7 +342,7 @@ fn aborted_transactions_match_kafka_dump() {
         found.iter().zip(&lines).for_each(|(entry, line)| assert!(line.ends_with(&format_entry(entry)), "{line}"));
         log.truncate_to(Offset(30)).unwrap();
         assert_eq!(
-            log.aborted(Offset::ZERO, end).unwrap(),
+            log.aborted_transactions(Offset::ZERO, end).unwrap(),
             found[..2],
             "truncated transactions should no longer be listed as aborted"
         );

@@ -21,7 +21,7 @@ fn count_allocations(work: impl FnOnce()) -> u64 {
 }
 
 fn append(log: &mut Log, batch: &[u8], rounds: i64) {
-    let valid = ValidBatch::internal(batch).unwrap();
+    let valid = ValidBatch::from_internal_batch(batch).unwrap();
     for _ in 0..rounds {
         log.append(Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
     }

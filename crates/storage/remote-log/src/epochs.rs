@@ -40,7 +40,7 @@ impl LeaderEpochHistory {
     /// Returns whether a remote segment's leader epochs match this history. Records older than the first entry of the
     /// history are not compared.
     #[must_use]
-    pub fn has(&self, segment: &RemoteSegment) -> bool {
+    pub fn matches_segment(&self, segment: &RemoteSegment) -> bool {
         let Some((_, known_from)) = self.0.first() else { return false };
         let from = segment.first_offset.max(*known_from);
         if from > segment.last_offset {

@@ -15,13 +15,13 @@ pub use manifest::{Encryption, Manifest};
 pub use names::{custom_metadata_referencing, object_key};
 
 /// Suffixes of a segment's objects, in upload order.
-pub const SUFFIXES: [&str; 3] = [LOG, INDEXES, MANIFEST];
+pub const SUFFIXES: [&str; 3] = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX];
 /// Suffix of the segment data object.
-pub const LOG: &str = "log";
+pub const LOG_SUFFIX: &str = "log";
 /// Suffix of the object that holds all indexes.
-pub const INDEXES: &str = "indexes";
+pub const INDEXES_SUFFIX: &str = "indexes";
 /// Suffix of the manifest object.
-pub const MANIFEST: &str = "rsm-manifest";
+pub const MANIFEST_SUFFIX: &str = "rsm-manifest";
 
 /// An error while decoding an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -55,7 +55,7 @@ fn parse_segment_id(name: &str) -> Option<Uuid> {
 mod tests {
     use super::OrphanDetector;
     use crate::layout::object_key;
-    use crate::remote_log::tests::{change, segment};
+    use crate::remote_log::tests::{segment, state_change_event};
     use crate::{Event, SegmentState, TopicIdPartition};
     use types::Uuid;
 
@@ -67,17 +67,17 @@ mod tests {
         for id in 1..4 {
             detector.apply(&tp(1), &Event::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
         }
-        detector.apply(&tp(1), &change(2, SegmentState::DeleteStarted));
+        detector.apply(&tp(1), &state_change_event(2, SegmentState::DeleteStarted));
         assert!(!detector.is_orphan(&object(2)), "a segment that is still being deleted is not an orphan");
-        detector.apply(&tp(1), &change(2, SegmentState::DeleteFinished));
+        detector.apply(&tp(1), &state_change_event(2, SegmentState::DeleteFinished));
         assert!(detector.is_orphan(&object(2)) && !detector.is_orphan(&object(1)));
         assert!(!detector.is_orphan(&object(9)), "another cluster's object is not an orphan");
         assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
         // The segment now belongs to a restored topic.
         detector.apply(&tp(5), &Event::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
-        detector.apply(&tp(1), &change(3, SegmentState::DeleteFinished));
+        detector.apply(&tp(1), &state_change_event(3, SegmentState::DeleteFinished));
         assert!(!detector.is_orphan(&object(3)));
-        detector.apply(&tp(5), &change(3, SegmentState::DeleteFinished));
+        detector.apply(&tp(5), &state_change_event(3, SegmentState::DeleteFinished));
         assert!(detector.is_orphan(&object(3)));
     }
 }

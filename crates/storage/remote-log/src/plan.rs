@@ -60,7 +60,7 @@ pub struct LocalLog {
 
 /// The tiered storage actions to take next. They must be performed in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct TieringPlan {
     /// The new log start offset, which is above the current one if retention has expired records.
     pub log_start: Offset,
     /// IDs of the remote segments to delete.
@@ -72,12 +72,18 @@ pub struct Plan {
 /// Plans the next tiered storage actions for a partition. Node `me` must be the partition's leader and must have no
 /// upload in progress for it.
 #[must_use]
-pub fn plan(now: Timestamp, me: NodeId, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
+pub fn plan_tiering(
+    now: Timestamp,
+    me: NodeId,
+    policy: &TieringPolicy,
+    local: &LocalLog,
+    remote: &RemoteLog,
+) -> TieringPlan {
     let cover = remote.covering_segments(local.log_start, &local.epoch_history);
     let log_start = log_start_after_retention(now, policy, local, &cover);
-    Plan {
+    TieringPlan {
         log_start,
-        deletions: deletions(now, me, local, remote, &cover),
+        deletions: segments_to_delete(now, me, local, remote, &cover),
         segment_to_upload: next_upload(now, policy, local, remote, log_start),
     }
 }
@@ -93,8 +99,8 @@ fn log_start_after_retention(
         return local.log_start;
     }
     let below = cover.iter().filter(|segment| segment.first_offset < local.local_start);
-    let below =
-        below.map(|segment| (segment.end().min(local.local_start), u64::from(segment.bytes), segment.max_timestamp));
+    let below = below
+        .map(|segment| (segment.end_offset().min(local.local_start), u64::from(segment.bytes), segment.max_timestamp));
     let local_segments = local.segments.iter().map(|one| (Offset(one.last_offset.0 + 1), one.bytes, one.max_timestamp));
     let mut surplus = u64::try_from(policy.retention_bytes).map_or(0, |retention_bytes| {
         let all = local.bytes + below.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
@@ -115,15 +121,21 @@ fn log_start_after_retention(
     start
 }
 
-fn deletions(now: Timestamp, me: NodeId, local: &LocalLog, remote: &RemoteLog, cover: &[&RemoteSegment]) -> Vec<Uuid> {
-    let covered_to = cover.last().map_or(local.log_start, |last| last.end());
+fn segments_to_delete(
+    now: Timestamp,
+    me: NodeId,
+    local: &LocalLog,
+    remote: &RemoteLog,
+    cover: &[&RemoteSegment],
+) -> Vec<Uuid> {
+    let covered_to = cover.last().map_or(local.log_start, |last| last.end_offset());
     let needed: BTreeSet<Uuid> = cover.iter().map(|segment| segment.id).collect();
     let is_to_go = |segment: &&RemoteSegment| {
         let is_abandoned = segment.broker == me && segment.state == SegmentState::CopyStarted;
         let is_settled = is_abandoned || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS;
-        let is_superfluous = !needed.contains(&segment.id) && segment.end() <= covered_to;
+        let is_superfluous = !needed.contains(&segment.id) && segment.end_offset() <= covered_to;
         segment.state == SegmentState::DeleteStarted
-            || segment.end() <= local.log_start
+            || segment.end_offset() <= local.log_start
             || (is_superfluous && is_settled)
     };
     remote.segments().filter(is_to_go).map(|segment| segment.id).collect()

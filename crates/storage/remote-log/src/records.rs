@@ -11,8 +11,8 @@ use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The only supported version of the record frame.
 const FRAME_VERSION: u32 = 1;
-const SEGMENT: u32 = 0;
-const UPDATE: u32 = 1;
+const SEGMENT_RECORD_API_KEY: u32 = 0;
+const SEGMENT_UPDATE_API_KEY: u32 = 1;
 /// Record type for the deletion of a whole partition. Kafka 4.4 parses these records but neither acts on them nor
 /// writes them.
 const PARTITION_DELETION: u32 = 2;
@@ -115,11 +115,11 @@ pub fn encode(tp: &TopicIdPartition, event: &Event) -> Vec<u8> {
     let mut writer = Writer::default();
     let written = match event {
         Event::SegmentAdded(segment) => {
-            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT as u8, 0]);
+            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_RECORD_API_KEY as u8, 0]);
             segment_record(tp, segment).encode(&mut writer, 0)
         }
         Event::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
-            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, UPDATE as u8, 0]);
+            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_UPDATE_API_KEY as u8, 0]);
             let entry = update::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
                 id: tp.topic_id,
@@ -206,13 +206,13 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataE
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
     match (frame, kind, version) {
-        (FRAME_VERSION, SEGMENT, 0) => {
+        (FRAME_VERSION, SEGMENT_RECORD_API_KEY, 0) => {
             let record = metadata::RemoteLogSegmentMetadataRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
             let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
-            Ok((tp, Event::SegmentAdded(segment(&record)?)))
+            Ok((tp, Event::SegmentAdded(segment_from_record(&record)?)))
         }
-        (FRAME_VERSION, UPDATE, 0) => {
+        (FRAME_VERSION, SEGMENT_UPDATE_API_KEY, 0) => {
             let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
             let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
@@ -221,7 +221,7 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataE
                 broker: NodeId(record.broker_id),
                 event_time: Timestamp(record.event_timestamp_ms),
                 custom_metadata: record.custom_metadata.map(|metadata| metadata.into_owned().into()),
-                state: state(record.remote_log_segment_state)?,
+                state: decode_segment_state(record.remote_log_segment_state)?,
             };
             Ok((tp, changed))
         }
@@ -240,11 +240,13 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataE
     }
 }
 
-fn state(code: i8) -> Result<SegmentState, RemoteMetadataError> {
+fn decode_segment_state(code: i8) -> Result<SegmentState, RemoteMetadataError> {
     SegmentState::from_code(code).ok_or(RemoteMetadataError::State(code))
 }
 
-fn segment(record: &metadata::RemoteLogSegmentMetadataRecord<'_>) -> Result<RemoteSegment, RemoteMetadataError> {
+fn segment_from_record(
+    record: &metadata::RemoteLogSegmentMetadataRecord<'_>,
+) -> Result<RemoteSegment, RemoteMetadataError> {
     let epochs = record.segment_leader_epochs.iter();
     Ok(RemoteSegment {
         id: record.remote_log_segment_id.id,
@@ -256,7 +258,7 @@ fn segment(record: &metadata::RemoteLogSegmentMetadataRecord<'_>) -> Result<Remo
         epochs: epochs.map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset))).collect(),
         bytes: u32::try_from(record.segment_size_in_bytes).unwrap_or(0),
         custom_metadata: record.custom_metadata.as_deref().map(Into::into),
-        state: state(record.remote_log_segment_state)?,
+        state: decode_segment_state(record.remote_log_segment_state)?,
         has_aborted: !record.txn_index_empty,
     })
 }

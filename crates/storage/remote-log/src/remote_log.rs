@@ -33,7 +33,7 @@ impl RemoteLog {
                 let uploaded =
                     self.by_first_offset.get(&(first, id)).filter(|one| one.state == SegmentState::CopyFinished);
                 if let Some(segment) = uploaded.filter(|_| state >= SegmentState::DeleteStarted) {
-                    self.deleted_end = self.deleted_end.max(segment.end());
+                    self.deleted_end = self.deleted_end.max(segment.end_offset());
                 }
                 if state == SegmentState::DeleteFinished {
                     self.first_offsets.remove(&id);
@@ -73,7 +73,7 @@ impl RemoteLog {
     /// Returns the time at which a broker noticed that the partition's topic had been deleted, or `None` if it has not
     /// been. The remote segments are retained for a while after that time.
     #[must_use]
-    pub fn deleted(&self) -> Option<Timestamp> {
+    pub fn topic_deleted_at(&self) -> Option<Timestamp> {
         self.deleted
     }
 
@@ -93,7 +93,8 @@ impl RemoteLog {
         &'a self,
         epoch_history: &'a LeaderEpochHistory,
     ) -> impl Iterator<Item = &'a RemoteSegment> {
-        self.segments().filter(|segment| segment.state == SegmentState::CopyFinished && epoch_history.has(segment))
+        self.segments()
+            .filter(|segment| segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment))
     }
 
     /// Returns the fully uploaded segment with the highest last offset in the latest leader epoch. If the local log has
@@ -112,10 +113,16 @@ impl RemoteLog {
     /// Returns the remote segment from which to read `offset`. If several qualify, returns the one with the highest
     /// last offset.
     #[must_use]
-    pub fn find(&self, offset: Offset, epoch_history: &LeaderEpochHistory) -> Option<&RemoteSegment> {
+    pub fn find_segment_for_offset(
+        &self,
+        offset: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> Option<&RemoteSegment> {
         let before = self.by_first_offset.range(..=(offset, Uuid(u128::MAX))).map(|(_, segment)| segment);
         let holding = before.filter(|segment| {
-            segment.contains(offset) && segment.state == SegmentState::CopyFinished && epoch_history.has(segment)
+            segment.contains(offset)
+                && segment.state == SegmentState::CopyFinished
+                && epoch_history.matches_segment(segment)
         });
         holding.max_by_key(|segment| segment.last_offset)
     }
@@ -133,13 +140,13 @@ impl RemoteLog {
         for segment in self.readable_segments(epoch_history) {
             if segment.first_offset > end {
                 let Some(reached) = next.take() else { break };
-                end = reached.end();
+                end = reached.end_offset();
                 cover.push(reached);
                 if segment.first_offset > end {
                     break;
                 }
             }
-            if segment.end() > next.map_or(end, RemoteSegment::end) {
+            if segment.end_offset() > next.map_or(end, RemoteSegment::end_offset) {
                 next = Some(segment);
             }
         }
@@ -150,7 +157,7 @@ impl RemoteLog {
     /// Returns the first offset at or after `from` that remote storage does not hold.
     #[must_use]
     pub fn contiguous_end(&self, from: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
-        self.covering_segments(from, epoch_history).last().map_or(from, |last| last.end())
+        self.covering_segments(from, epoch_history).last().map_or(from, |last| last.end_offset())
     }
 
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is

@@ -55,7 +55,7 @@ pub struct RemoteSegment {
 impl RemoteSegment {
     /// Returns the offset after the segment's last one.
     #[must_use]
-    pub fn end(&self) -> Offset {
+    pub fn end_offset(&self) -> Offset {
         Offset(self.last_offset.0.saturating_add(1))
     }
 

@@ -18,7 +18,7 @@ pub struct TopicDefinition {
 
 impl TopicDefinition {
     /// The record header key.
-    pub const HEADER: &str = "topic";
+    pub const HEADER_KEY: &str = "topic";
 
     /// Serializes the definition as the header value.
     #[must_use]

@@ -11,16 +11,16 @@ use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use thalweg_remote_storage::{Reader, RemoteSegmentRef, Source, Store, StoreSettings};
+use thalweg_remote_storage::{Reader, RemoteSegmentRef, Store, StoreSettings, UploadSource};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// Number of batches in the test segment, chosen so that the segment needs a multipart upload.
-const BATCHES: i64 = 12_000;
+const BATCH_COUNT: i64 = 12_000;
 const VALUE_BYTES: usize = 1_000;
 
 struct File(Vec<u8>);
 
-impl Source for File {
+impl UploadSource for File {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let rest = self.0.get(position as usize..).unwrap_or_default();
         let len = rest.len().min(buffer.len());
@@ -31,7 +31,7 @@ impl Source for File {
 
 fn segment() -> (RemoteSegmentRef, File) {
     let mut file = Vec::new();
-    for offset in 0..BATCHES {
+    for offset in 0..BATCH_COUNT {
         let base_offset = Offset(offset);
         let mut batch = BatchBuilder::new(BatchOptions { base_offset, ..BatchOptions::default() });
         let value = vec![offset as u8; VALUE_BYTES];
@@ -41,9 +41,9 @@ fn segment() -> (RemoteSegmentRef, File) {
     let segment = RemoteSegment {
         id: Uuid(1 << 100),
         first_offset: Offset(0),
-        last_offset: Offset(BATCHES - 1),
+        last_offset: Offset(BATCH_COUNT - 1),
         broker: NodeId(1),
-        max_timestamp: Timestamp(BATCHES - 1),
+        max_timestamp: Timestamp(BATCH_COUNT - 1),
         updated_at: Timestamp(0),
         epochs: vec![(LeaderEpoch(0), Offset(0))],
         bytes: file.len() as u32,
@@ -61,7 +61,7 @@ async fn main() -> Result<(), String> {
         .skip(1)
         .filter_map(|config| config.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
         .collect();
-    let store = Arc::new(Store::open(StoreSettings::read(&|name| configs.get(name).cloned())?)?);
+    let store = Arc::new(Store::open(StoreSettings::from_config(&|name| configs.get(name).cloned())?)?);
     let (copied, file) = segment();
     let segment_ref = (&*copied.topic_partition, &*copied.segment);
     let indexes = Indexes { offsets: vec![0; 8], timestamp_index: vec![0; 12], ..Indexes::default() };
@@ -73,9 +73,9 @@ async fn main() -> Result<(), String> {
     if read != file.0 {
         return Err(format!("the {len} bytes read do not match the {} bytes uploaded", file.0.len()));
     }
-    let objects = store.list().await.map_err(failed)?;
-    store.delete(segment_ref.0, segment_ref.1).await.map_err(failed)?;
-    let left = store.list().await.map_err(failed)?;
+    let objects = store.list_objects().await.map_err(failed)?;
+    store.delete_segment(segment_ref.0, segment_ref.1).await.map_err(failed)?;
+    let left = store.list_objects().await.map_err(failed)?;
     println!("uploaded and read {len} bytes; {} objects before deletion, {} after", objects.len(), left.len());
     Ok(())
 }

@@ -25,7 +25,7 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
     let retry = RetryConfig { max_retries: MAX_RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
     match backend {
         Backend::FileSystem(path) => open_local_dir(path),
-        Backend::S3 { .. } => s3(backend, retry),
+        Backend::S3 { .. } => open_s3(backend, retry),
         Backend::Azure { .. } => open_azure(backend, retry),
         Backend::Gcs { .. } => open_gcs(backend, retry),
     }
@@ -38,7 +38,7 @@ fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
+fn open_s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
         unreachable!("called only for the S3 backend");
     };

@@ -103,7 +103,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     }
 
     /// Returns the total size in bytes of cached and loading values.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.state.lock().bytes
     }
 }
@@ -145,33 +145,33 @@ mod tests {
         }
         assert_eq!(cache.get_or_insert(&0, 25).get(), Some(&0), "the value should still be cached");
         cache.get_or_insert(&9, 50).set(9).unwrap();
-        assert_eq!(cache.bytes(), 100);
+        assert_eq!(cache.size_bytes(), 100);
         let is_cached = |key| cache.get_or_insert(&key, 1).initialized();
         assert!(is_cached(0) && is_cached(9) && !is_cached(1));
         assert!(cache.get_or_insert(&7, 1000).get().is_none());
-        assert_eq!(cache.bytes(), 1000, "a value larger than the cache should evict all others");
+        assert_eq!(cache.size_bytes(), 1000, "a value larger than the cache should evict all others");
     }
 
     /// Simulates interleaved readers that each read their chunks in four parts and prefetch two chunks. Returns the
     /// average loads per chunk and the peak cache size.
     fn simulate_readers(readers: u8) -> (f64, usize) {
-        const CHUNKS: u8 = 20;
+        const CHUNK_COUNT: u8 = 20;
         let cache: Cache<(u8, u8), ()> = Cache::new(120);
         let (mut loads, mut bytes) = (0, 0);
-        for (chunk, part) in (0..CHUNKS).flat_map(|chunk| (0..4).map(move |part| (chunk, part))) {
+        for (chunk, part) in (0..CHUNK_COUNT).flat_map(|chunk| (0..4).map(move |part| (chunk, part))) {
             for reader in 0..readers {
-                let next_chunks = (chunk + 1..CHUNKS).take(2);
+                let next_chunks = (chunk + 1..CHUNK_COUNT).take(2);
                 let requested = cache.get_or_insert(&(reader, chunk), 10);
                 let cells =
                     next_chunks.filter_map(|chunk| cache.reserve_for_prefetch(&(reader, chunk), 10)).chain([requested]);
                 loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
-                bytes = bytes.max(cache.bytes());
+                bytes = bytes.max(cache.size_bytes());
                 if part == 3 {
                     cache.lower_priority(&(reader, chunk), EvictionPriority::Consumed);
                 }
             }
         }
-        (f64::from(loads) / f64::from(readers) / f64::from(CHUNKS), bytes)
+        (f64::from(loads) / f64::from(readers) / f64::from(CHUNK_COUNT), bytes)
     }
 
     #[test]

@@ -25,7 +25,7 @@ const MAX_CACHED_CIPHERS: usize = 1_000;
 
 /// The key pairs of a node.
 #[derive(Debug)]
-pub(crate) struct Keys {
+pub(crate) struct KeyRing {
     /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     active: Option<String>,
     key_pairs: BTreeMap<String, RsaKeyPair>,
@@ -52,13 +52,13 @@ pub(crate) struct Cipher {
     random: SystemRandom,
 }
 
-impl Keys {
+impl KeyRing {
     /// Loads all key pairs from their files.
     ///
     /// # Errors
     ///
     /// Fails with the path of a file that cannot be read or contains no valid key.
-    pub(crate) fn load(settings: &EncryptionSettings) -> Result<Keys, ConfigError> {
+    pub(crate) fn load(settings: &EncryptionSettings) -> Result<KeyRing, ConfigError> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
         let mut key_pairs = BTreeMap::new();
         for files in &settings.key_pairs {
@@ -74,7 +74,7 @@ impl Keys {
             key_pairs.insert(files.id.clone(), pair);
         }
         let active = settings.active.clone();
-        Ok(Keys { active, key_pairs, ciphers: Cache::new(MAX_CACHED_CIPHERS), random: SystemRandom::new() })
+        Ok(KeyRing { active, key_pairs, ciphers: Cache::new(MAX_CACHED_CIPHERS), random: SystemRandom::new() })
     }
 
     /// Generates a data key for a segment and returns its manifest entry and cipher, or `None` if encryption is
@@ -101,7 +101,7 @@ impl Keys {
     /// # Errors
     ///
     /// Returns [`ObjectDecodeError::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
-    pub(crate) async fn open(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
+    pub(crate) async fn cipher_for_segment(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
         let cell = self.ciphers.get_or_insert(&encryption.data_key, 1);
         cell.get_or_try_init(async || self.unwrap_data_key(encryption).map(Arc::new)).await.cloned()
     }
@@ -154,7 +154,7 @@ impl Cipher {
     /// # Errors
     ///
     /// Fails if the data does not pass authentication.
-    pub(crate) fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
+    pub(crate) fn decrypt(&self, sealed: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
         if sealed.is_empty() {
             return Ok(Vec::new());
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const BLOCK_BYTES: usize = 4096;
 /// Maximum size of one direct read. A log sync on the same disk has to wait for reads that were issued before it, so
 /// larger reads would delay producers while barely improving throughput.
-const SLICE_BYTES: usize = 256 << 10;
+const MAX_DIRECT_READ_BYTES: usize = 256 << 10;
 
 /// Reads `len` bytes at `position`, blocking on the disk.
 ///
@@ -33,7 +33,7 @@ pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferP
     }
     let mut buffer = buffers.take(len);
     file.read_exact_at(&mut buffer, position)?;
-    Ok(buffers.share(buffer))
+    Ok(buffers.freeze_buffer(buffer))
 }
 
 /// Reads the whole blocks that contain the requested range, and returns that range.
@@ -45,7 +45,7 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>
     let blocks = &mut buffer[start..][..(before + len).next_multiple_of(BLOCK_BYTES)];
     let mut filled = 0;
     while filled < before + len {
-        let end = blocks.len().min(filled + SLICE_BYTES);
+        let end = blocks.len().min(filled + MAX_DIRECT_READ_BYTES);
         match file.read_at(&mut blocks[filled..end], position - before as u64 + filled as u64) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => filled += read,
@@ -53,7 +53,7 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>
             Err(error) => return Err(error),
         }
     }
-    Ok(buffers.share(buffer).slice(start + before..start + before + len))
+    Ok(buffers.freeze_buffer(buffer).slice(start + before..start + before + len))
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ impl FaultyMemStore {
 
     /// Returns the keys of all objects, sorted.
     #[must_use]
-    pub fn names(&self) -> BTreeSet<String> {
+    pub fn object_keys(&self) -> BTreeSet<String> {
         // The in-memory listing completes immediately.
         let all = self.objects.list(None).collect::<Vec<_>>().now_or_never().unwrap_or_default();
         all.into_iter().flatten().map(|object| object.location.to_string()).collect()

@@ -17,6 +17,6 @@ mod store;
 
 pub use faulty::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
-pub use reader::{Reader, Records, RemoteSegmentRef, TimestampLookupResult};
+pub use reader::{Reader, RemoteRecords, RemoteSegmentRef, TimestampLookupResult};
 pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings};
-pub use store::{RemoteStorageError, Source, Store};
+pub use store::{RemoteStorageError, Store, UploadSource};

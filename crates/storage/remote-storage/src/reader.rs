@@ -42,9 +42,9 @@ impl RemoteSegmentRef {
 
 /// Record batches read from a remote segment. As in Kafka, the last batch may be partial.
 #[derive(Clone, Debug, Default)]
-pub struct Records(Vec<Bytes>);
+pub struct RemoteRecords(Vec<Bytes>);
 
-impl Records {
+impl RemoteRecords {
     /// Returns the total size in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -120,12 +120,12 @@ impl Reader {
     /// Returns the size of the cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> usize {
-        self.part_cache.bytes()
+        self.part_cache.size_bytes()
     }
 
     async fn manifest(&self, copied: &RemoteSegmentRef) -> Result<Arc<Manifest>, RemoteStorageError> {
         let cell = self.manifests.get_or_insert(&copied.segment.id, 1);
-        let load = || async { self.store.manifest(&copied.topic_partition, &copied.segment).await.map(Arc::new) };
+        let load = || async { self.store.fetch_manifest(&copied.topic_partition, &copied.segment).await.map(Arc::new) };
         cell.get_or_try_init(load).await.cloned()
     }
 
@@ -134,9 +134,9 @@ impl Reader {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn index(&self, copied: &RemoteSegmentRef, kind: IndexKind) -> Result<Bytes, RemoteStorageError> {
+    pub async fn read_index(&self, copied: &RemoteSegmentRef, kind: IndexKind) -> Result<Bytes, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
-        let Some(range) = manifest.index(kind) else { return Ok(Bytes::new()) };
+        let Some(range) = manifest.index_range(kind) else { return Ok(Bytes::new()) };
         let len = range.end - range.start;
         if len > INDEX_BYTES_MAX {
             return Err(copied.corruption_error(format!("invalid index size: {len} bytes")));
@@ -144,12 +144,12 @@ impl Reader {
         let cell = self
             .part_cache
             .get_or_insert(&(copied.segment.id, SegmentPart::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
-        cell.get_or_try_init(|| self.store.fetch_part(copied.as_parts(), &manifest, layout::INDEXES, range))
+        cell.get_or_try_init(|| self.store.fetch_part(copied.as_parts(), &manifest, layout::INDEXES_SUFFIX, range))
             .await
             .cloned()
     }
 
-    async fn chunk(
+    async fn read_chunk(
         &self,
         copied: &RemoteSegmentRef,
         manifest: &Manifest,
@@ -165,8 +165,10 @@ impl Reader {
         manifest: &Manifest,
         at: u64,
     ) -> Result<Bytes, RemoteStorageError> {
-        let stored =
-            self.store.fetch_part(copied.as_parts(), manifest, layout::LOG, manifest.chunks.stored(at)).await?;
+        let stored = self
+            .store
+            .fetch_part(copied.as_parts(), manifest, layout::LOG_SUFFIX, manifest.chunks.stored_range(at))
+            .await?;
         if !manifest.is_compressed {
             return Ok(stored);
         }
@@ -203,33 +205,33 @@ impl Reader {
     }
 
     /// Reads `len` bytes of the segment file, or fewer at its end.
-    async fn bytes(
+    async fn read_bytes(
         &self,
         copied: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
         len: usize,
-    ) -> Result<Records, RemoteStorageError> {
-        let mut records = Records::default();
-        self.append(copied, manifest, position, len, &mut records).await.map(|()| records)
+    ) -> Result<RemoteRecords, RemoteStorageError> {
+        let mut records = RemoteRecords::default();
+        self.read_bytes_into(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
 
     /// Reads the same bytes as [`Reader::bytes`] and appends them to `records`. If a chunk cannot be read, `records`
     /// still holds the bytes before that chunk.
-    async fn append(
+    async fn read_bytes_into(
         &self,
         copied: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
         len: usize,
-        Records(parts): &mut Records,
+        RemoteRecords(parts): &mut RemoteRecords,
     ) -> Result<(), RemoteStorageError> {
         let end = manifest.chunks.file_bytes.min(position.saturating_add(len as u64));
         let mut from = position;
         while from < end {
             let at = manifest.chunks.chunk_at(from);
             let part = manifest.chunks.original_range(at);
-            let chunk = self.chunk(copied, manifest, at).await?;
+            let chunk = self.read_chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
             let range = (from - part.start) as usize..(to - part.start) as usize;
             // Copy a range that covers at most half of the chunk instead of referencing it. A reference would keep the
@@ -247,7 +249,7 @@ impl Reader {
 
     /// Reads the batch header at `position` and checks that the batch ends within the segment. Returns `None` at the
     /// end of the segment.
-    async fn header(
+    async fn read_batch_header(
         &self,
         copied: &RemoteSegmentRef,
         manifest: &Manifest,
@@ -257,7 +259,7 @@ impl Reader {
             return Ok(None);
         }
         let mut raw = [0; BATCH_OVERHEAD];
-        let read = self.bytes(copied, manifest, position, raw.len()).await?.read_at(0, &mut raw);
+        let read = self.read_bytes(copied, manifest, position, raw.len()).await?.read_at(0, &mut raw);
         let header = BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
         if position + header.size as u64 > manifest.chunks.file_bytes {
             return Err(copied.corruption_error("the last batch is incomplete"));
@@ -272,7 +274,7 @@ impl Reader {
         copied: &RemoteSegmentRef,
         offset: Offset,
     ) -> Result<u64, RemoteStorageError> {
-        let index = self.index(copied, IndexKind::Offsets).await?;
+        let index = self.read_index(copied, IndexKind::Offsets).await?;
         let relative = offset.0.saturating_sub(copied.segment.first_offset.0);
         let (entries, _) = index.as_chunks::<8>();
         let int = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
@@ -292,11 +294,11 @@ impl Reader {
         from: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<Records, RemoteStorageError> {
+    ) -> Result<RemoteRecords, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
         let mut position = self.indexed_position_for_offset(copied, from).await?;
         let first = loop {
-            let header = self.header(copied, &manifest, position).await?;
+            let header = self.read_batch_header(copied, &manifest, position).await?;
             let header =
                 header.ok_or_else(|| copied.corruption_error(format!("the record at offset {from} is missing")))?;
             if header.last_offset() >= from {
@@ -306,10 +308,10 @@ impl Reader {
         };
         let len = if first.size <= bytes_max || !at_least_one { bytes_max } else { first.size };
         if first.size > len {
-            return Ok(Records::default());
+            return Ok(RemoteRecords::default());
         }
-        let mut records = Records::default();
-        match self.append(copied, &manifest, position, len, &mut records).await {
+        let mut records = RemoteRecords::default();
+        match self.read_bytes_into(copied, &manifest, position, len, &mut records).await {
             Err(error) if records.len() < first.size => return Err(error),
             Err(error) => tracing::debug!(%error, "remote read ended early; the next read retries the chunk"),
             Ok(()) => {}
@@ -333,17 +335,17 @@ impl Reader {
         record_bytes_max: usize,
     ) -> Result<Option<TimestampLookupResult>, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
-        let times = self.index(copied, IndexKind::Timestamp).await?;
+        let times = self.read_index(copied, IndexKind::Timestamp).await?;
         let (entries, _) = times.as_chunks::<12>();
         let long = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
         let after = entries.partition_point(|entry| long(&entry[..8]) < time.0);
         let before = after.checked_sub(1).map_or(0, |at| long(&entries[at][8..]));
         let start = from.max(Offset(copied.segment.first_offset.0 + before));
         let mut position = self.indexed_position_for_offset(copied, start).await?;
-        while let Some(header) = self.header(copied, &manifest, position).await? {
+        while let Some(header) = self.read_batch_header(copied, &manifest, position).await? {
             if header.max_timestamp >= time && header.last_offset() >= from {
                 let mut batch = vec![0; header.size];
-                let read = self.bytes(copied, &manifest, position, header.size).await?.read_at(0, &mut batch);
+                let read = self.read_bytes(copied, &manifest, position, header.size).await?.read_at(0, &mut batch);
                 let found = find_record_by_timestamp(&batch[..read], time, from, record_bytes_max);
                 if let Some(found) = found.map_err(|error| copied.corruption_error(error))? {
                     return Ok(Some(found));
@@ -360,7 +362,7 @@ impl Reader {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn aborted(
+    pub async fn collect_aborted_transactions(
         &self,
         copied: &RemoteSegmentRef,
         from: Offset,
@@ -370,7 +372,7 @@ impl Reader {
         if !copied.segment.has_aborted {
             return Ok(false);
         }
-        let index = self.index(copied, IndexKind::Aborted).await?;
+        let index = self.read_index(copied, IndexKind::Aborted).await?;
         for entry in TxnEntry::parse_all(&index) {
             if entry.last_offset >= from && entry.first_offset < upper {
                 found.push(entry);

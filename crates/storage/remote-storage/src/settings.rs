@@ -146,7 +146,7 @@ impl StoreSettings {
     /// # Errors
     ///
     /// Returns the name of the missing or invalid config and its allowed values.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
+    pub fn from_config(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
         let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         if value("structure.provider.class").is_some() {
             return Err("structure.provider.class is not supported: this version has no Iceberg mode".into());
@@ -186,9 +186,9 @@ impl StoreSettings {
     }
 }
 
-type Value<'v> = dyn Fn(&str) -> Option<String> + 'v;
+type ConfigLookup<'v> = dyn Fn(&str) -> Option<String> + 'v;
 
-fn parse_bool(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
+fn parse_bool(value: &ConfigLookup<'_>, name: &str) -> Result<bool, ConfigError> {
     match value(name).map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
@@ -196,7 +196,7 @@ fn parse_bool(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
     }
 }
 
-fn parse_backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
+fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
     let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is required for remote storage"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
@@ -234,7 +234,7 @@ fn parse_backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
     }
 }
 
-fn parse_azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
+fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
     let container =
         value("storage.azure.container.name").ok_or("storage.azure.container.name is required for remote storage")?;
     let [mut account, mut key, mut endpoint, mut sas] = ["account.name", "account.key", "endpoint.url", "sas.token"]
@@ -259,7 +259,7 @@ fn parse_azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
 
 /// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
 /// earlier.
-fn parse_encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
+fn parse_encryption(value: &ConfigLookup<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
     let is_on = parse_bool(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
     let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
@@ -291,16 +291,16 @@ mod tests {
     use super::{Backend, StoreSettings};
     use std::path::Path;
 
-    fn read(text: &str) -> Result<StoreSettings, String> {
+    fn parse_settings(text: &str) -> Result<StoreSettings, String> {
         let pairs: Vec<(&str, &str)> = text.split_whitespace().filter_map(|pair| pair.split_once('=')).collect();
-        Ok(StoreSettings::read(&|name| {
+        Ok(StoreSettings::from_config(&|name| {
             pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
         })?)
     }
 
     #[test]
     fn aiven_plugin_config_names_are_accepted() {
-        let s3 = read(
+        let s3 = parse_settings(
             "storage.backend.class=io.aiven.kafka.tieredstorage.storage.s3.S3Storage storage.s3.bucket.name=b chunk.size=4194304 \
              storage.s3.region=eu-north-1 storage.s3.path.style.access.enabled=true key.prefix=tiers/ storage.aws.access.key.id=id \
              storage.aws.secret.access.key=hush fetch.chunk.cache.size=1000000",
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!((s3.prefix.as_str(), s3.chunk_bytes, s3.cache_bytes), ("tiers/", 4 << 20, 1_000_000));
         assert!(matches!(&s3.backend, Backend::S3 { bucket, path_style: true, .. } if bucket == "b"));
         assert!(!format!("{s3:?}").contains("hush"));
-        let azure = read(
+        let azure = parse_settings(
             "storage.backend.class=a.AzureBlobStorage storage.azure.container.name=c \
              storage.azure.connection.string=AccountName=me;AccountKey=aHVzaA==;BlobEndpoint=http://127.0.0.1:1/me",
         )
@@ -317,10 +317,12 @@ mod tests {
         let Backend::Azure { account, key, endpoint, .. } = azure.backend else { panic!("{azure:?}") };
         assert_eq!((account.as_deref(), endpoint.as_deref()), (Some("me"), Some("http://127.0.0.1:1/me")));
         assert_eq!(key, Some(super::Secret("aHVzaA==".to_owned())));
-        let google =
-            read("storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.credentials.path=/k").unwrap();
+        let google = parse_settings(
+            "storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.credentials.path=/k",
+        )
+        .unwrap();
         assert!(matches!(google.backend, Backend::Gcs { credentials: super::GoogleCredentials::File(_), .. }));
-        let dir = read("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
+        let dir = parse_settings("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
         assert_eq!(dir, StoreSettings::for_dir(Path::new("/tiers")));
     }
 
@@ -340,7 +342,7 @@ mod tests {
             (&format!("{dir} chunk.size=0"), "chunk.size"),
             (&format!("{dir} compression.enabled=maybe"), "maybe"),
         ] {
-            let reason = read(text).unwrap_err();
+            let reason = parse_settings(text).unwrap_err();
             assert!(reason.contains(named), "{text}: {reason}");
         }
     }

@@ -1,7 +1,7 @@
 //! Uploads, reads and deletes the objects of remote segments in one object store.
 
 use crate::buffers::BufferPool;
-use crate::cipher::{Cipher, Keys, OVERHEAD_BYTES};
+use crate::cipher::{Cipher, KeyRing, OVERHEAD_BYTES};
 use crate::settings::{Backend, StoreSettings};
 use crate::{backends, direct_io};
 use bytes::Bytes;
@@ -52,7 +52,7 @@ impl From<object_store::Error> for RemoteStorageError {
 }
 
 /// The local segment file to upload.
-pub trait Source: Send + Sync {
+pub trait UploadSource: Send + Sync {
     /// Reads at `position`. Returns fewer bytes than requested only at the end of the file.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ pub trait Source: Send + Sync {
 #[derive(Debug)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
-    keys: Option<Keys>,
+    keys: Option<KeyRing>,
     buffers: Arc<BufferPool>,
     settings: StoreSettings,
 }
@@ -87,7 +87,7 @@ impl Store {
     ///
     /// Fails if a key cannot be read.
     pub fn with_object_store(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, ConfigError> {
-        let keys = settings.encryption.as_ref().map(Keys::load).transpose()?;
+        let keys = settings.encryption.as_ref().map(KeyRing::load).transpose()?;
         Ok(Store { objects, keys, buffers: Arc::default(), settings })
     }
 
@@ -106,27 +106,27 @@ impl Store {
     pub async fn upload_segment(
         &self,
         (tp, segment): (&TopicIdPartition, &RemoteSegment),
-        file: &dyn Source,
+        file: &dyn UploadSource,
         indexes: &Indexes,
         bytes_per_second: u64,
     ) -> Result<(), RemoteStorageError> {
         let key = |suffix| object_key(&self.settings.prefix, tp, segment, suffix);
         let data_key =
-            self.keys.as_ref().map_or(Ok(None), Keys::generate_data_key).map_err(RemoteStorageError::Disk)?;
+            self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map_err(RemoteStorageError::Disk)?;
         let (encryption, cipher) = data_key.unzip();
-        let log = (key(layout::LOG), u64::from(segment.bytes));
+        let log = (key(layout::LOG_SUFFIX), u64::from(segment.bytes));
         let chunk_index = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
         let (object, ranges) = match &cipher {
             None => indexes.join(),
             Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.join(),
         };
-        self.put_object(&key(layout::INDEXES), object.into()).await?;
+        self.put_object(&key(layout::INDEXES_SUFFIX), object.into()).await?;
         let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunk_index, ranges) };
-        self.put_object(&key(layout::MANIFEST), manifest.to_json().into()).await
+        self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into()).await
     }
 
     async fn put_object(&self, key: &str, object: Bytes) -> Result<(), RemoteStorageError> {
-        self.objects.put(&path(key)?, PutPayload::from(object)).await?;
+        self.objects.put(&parse_object_path(key)?, PutPayload::from(object)).await?;
         Ok(())
     }
 
@@ -135,14 +135,14 @@ impl Store {
         &self,
         key: &str,
         len: u64,
-        file: &dyn Source,
+        file: &dyn UploadSource,
         cipher: Option<&Cipher>,
         bytes_per_second: u64,
     ) -> Result<ChunkIndex, RemoteStorageError> {
         let chunk_bytes = self.settings.chunk_bytes;
         let compresses =
             self.settings.compression_enabled && !(self.settings.skip_if_compressed && is_compressed(file)?);
-        let (path, mut upload) = (path(key)?, None);
+        let (path, mut upload) = (parse_object_path(key)?, None);
         let (mut part, mut sizes): (Vec<u8>, Vec<u32>) = (Vec::new(), Vec::new());
         let mut position = 0;
         while position < len {
@@ -206,13 +206,15 @@ impl Store {
     /// # Errors
     ///
     /// Returns [`RemoteStorageError::NotFound`] if the segment is not fully uploaded or was deleted.
-    pub async fn manifest(
+    pub async fn fetch_manifest(
         &self,
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
     ) -> Result<Manifest, RemoteStorageError> {
-        let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST);
-        let read = async { self.objects.get(&path(&key)?).await?.bytes().await.map_err(RemoteStorageError::from) };
+        let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX);
+        let read = async {
+            self.objects.get(&parse_object_path(&key)?).await?.bytes().await.map_err(RemoteStorageError::from)
+        };
         let manifest = Manifest::from_json(&with_timeout(read).await?);
         manifest.map_err(|source| RemoteStorageError::Corrupt { key, source })
     }
@@ -229,10 +231,10 @@ impl Store {
         suffix: &str,
         range: Range<u64>,
     ) -> Result<Bytes, RemoteStorageError> {
-        let stored = self.range(segment_ref, suffix, range).await?;
+        let stored = self.fetch_range(segment_ref, suffix, range).await?;
         let Some(encryption) = &manifest.encryption else { return Ok(stored) };
         let plain = match &self.keys {
-            Some(keys) => keys.open(encryption).await.and_then(|cipher| cipher.open(&stored)),
+            Some(keys) => keys.cipher_for_segment(encryption).await.and_then(|cipher| cipher.decrypt(&stored)),
             None => {
                 Err(ObjectDecodeError::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned()))
             }
@@ -241,7 +243,7 @@ impl Store {
         plain.map(Bytes::from).map_err(|source| RemoteStorageError::Corrupt { key: key(), source })
     }
 
-    async fn range(
+    async fn fetch_range(
         &self,
         (tp, segment): (&TopicIdPartition, &RemoteSegment),
         suffix: &str,
@@ -253,7 +255,7 @@ impl Store {
         let key = object_key(&self.settings.prefix, tp, segment, suffix);
         let read = async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
-            let found = self.objects.get_opts(&path(&key)?, options).await?;
+            let found = self.objects.get_opts(&parse_object_path(&key)?, options).await?;
             // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
             // can specify an arbitrarily large length.
             if found.range != range {
@@ -271,10 +273,14 @@ impl Store {
     /// # Errors
     ///
     /// Fails if any object may still exist.
-    pub async fn delete(&self, tp: &TopicIdPartition, segment: &RemoteSegment) -> Result<(), RemoteStorageError> {
+    pub async fn delete_segment(
+        &self,
+        tp: &TopicIdPartition,
+        segment: &RemoteSegment,
+    ) -> Result<(), RemoteStorageError> {
         // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
         let keys = layout::SUFFIXES.iter().rev().map(|suffix| object_key(&self.settings.prefix, tp, segment, suffix));
-        self.remove(keys).await?;
+        self.delete_objects(keys).await?;
         self.remove_staging_files(tp, segment)
     }
 
@@ -283,8 +289,8 @@ impl Store {
     /// # Errors
     ///
     /// Fails if any object may still exist.
-    pub async fn remove(&self, names: impl IntoIterator<Item = String>) -> Result<(), RemoteStorageError> {
-        let paths: Vec<Path> = names.into_iter().map(|key| path(&key)).collect::<Result<_, _>>()?;
+    pub async fn delete_objects(&self, names: impl IntoIterator<Item = String>) -> Result<(), RemoteStorageError> {
+        let paths: Vec<Path> = names.into_iter().map(|key| parse_object_path(&key)).collect::<Result<_, _>>()?;
         let mut deleted = self.objects.delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
         while let Some(one) = deleted.next().await {
             match one {
@@ -326,7 +332,7 @@ impl Store {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn list(&self) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+    pub async fn list_objects(&self) -> Result<Vec<(String, u64)>, RemoteStorageError> {
         let all: Vec<_> = self.objects.list(None).try_collect().await?;
         let named = all.into_iter().map(|object| (object.location.to_string(), object.size));
         Ok(named.filter(|(name, _)| name.starts_with(self.settings.prefix.trim_start_matches('/'))).collect())
@@ -358,7 +364,7 @@ async fn read_body(buffers: Arc<BufferPool>, found: GetResult) -> Result<Bytes, 
             if filled < buffer.len() {
                 return Err(failed(&format!("received only {filled} of {} bytes", buffer.len())));
             }
-            Ok(buffers.share(buffer))
+            Ok(buffers.freeze_buffer(buffer))
         }
     }
 }
@@ -376,12 +382,12 @@ async fn with_timeout<T>(read: impl Future<Output = Result<T, RemoteStorageError
     tokio::time::timeout(READ_TIMEOUT, read).await.map_err(late)?
 }
 
-fn path(key: &str) -> Result<Path, RemoteStorageError> {
+fn parse_object_path(key: &str) -> Result<Path, RemoteStorageError> {
     Path::parse(key)
         .map_err(|error| RemoteStorageError::Unavailable(format!("{key} is not a valid object key: {error}")))
 }
 
-fn read_exact_at(file: &dyn Source, position: u64, len: usize) -> Result<Vec<u8>, RemoteStorageError> {
+fn read_exact_at(file: &dyn UploadSource, position: u64, len: usize) -> Result<Vec<u8>, RemoteStorageError> {
     let mut bytes = vec![0; len];
     let read = file.read_at(position, &mut bytes).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
     if read < len {
@@ -392,7 +398,7 @@ fn read_exact_at(file: &dyn Source, position: u64, len: usize) -> Result<Vec<u8>
 
 /// Returns whether the segment's first batch is compressed. Like Aiven's tiered storage plugin, the caller assumes that
 /// the result applies to the whole segment.
-fn is_compressed(file: &dyn Source) -> Result<bool, RemoteStorageError> {
+fn is_compressed(file: &dyn UploadSource) -> Result<bool, RemoteStorageError> {
     let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
     let header = BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
     Ok(header.attributes & 7 != 0)

@@ -40,7 +40,7 @@ pub fn live_bytes() -> i64 {
 }
 
 /// Updates the live byte count. The casts cannot overflow, because no layout is larger than `isize::MAX`.
-fn count(more: usize, less: usize) {
+fn update_live_bytes(more: usize, less: usize) {
     LIVE_BYTES.fetch_add(more as i64 - less as i64, Ordering::Relaxed);
 }
 
@@ -48,19 +48,19 @@ fn count(more: usize, less: usize) {
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        count(layout.size(), 0);
+        update_live_bytes(layout.size(), 0);
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is also what `System.alloc` requires.
         unsafe { System.alloc(layout) }
     }
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        count(size, layout.size());
+        update_live_bytes(size, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, which is also what `System.realloc`
         // requires.
         unsafe { System.realloc(old, layout, size) }
     }
     unsafe fn dealloc(&self, old: *mut u8, layout: Layout) {
-        count(0, layout.size());
+        update_live_bytes(0, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, which is also what `System.dealloc`
         // requires.
         unsafe { System.dealloc(old, layout) }

@@ -107,7 +107,7 @@ pub struct CheckReport {
 const MAX_ANOMALIES_PER_KIND: usize = 5;
 
 impl CheckReport {
-    fn add(&mut self, kind: AnomalyKind, description: impl FnOnce() -> String) {
+    fn add_anomaly(&mut self, kind: AnomalyKind, description: impl FnOnce() -> String) {
         if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < MAX_ANOMALIES_PER_KIND {
             self.anomalies.push(Anomaly { kind, description: description() });
         } else {
@@ -116,13 +116,13 @@ impl CheckReport {
     }
 
     /// Returns whether an anomaly of this kind was found.
-    pub fn has(&self, kind: AnomalyKind) -> bool {
+    pub fn has_anomaly(&self, kind: AnomalyKind) -> bool {
         self.anomalies.iter().any(|anomaly| anomaly.kind == kind)
     }
 }
 
 /// Checks the history of a single node.
-pub fn check(history: &[Event]) -> CheckReport {
+pub fn check_single_node_history(history: &[Event]) -> CheckReport {
     check_history(history, false)
 }
 
@@ -136,15 +136,15 @@ pub fn check_cluster(history: &[Event]) -> CheckReport {
 fn check_history(history: &[Event], is_cluster: bool) -> CheckReport {
     let mut report = CheckReport::default();
     let history = &drop_power_loss_responses(history);
-    count(history, &mut report);
-    uniqueness::check(history, &mut report);
-    logs::check(history, &mut report);
-    end_offsets::check(history, is_cluster, &mut report);
-    commits::check(history, &mut report);
-    topics::check(history, &mut report);
+    count_acked_operations(history, &mut report);
+    uniqueness::check_uniqueness(history, &mut report);
+    logs::check_logs(history, &mut report);
+    end_offsets::check_end_offsets(history, is_cluster, &mut report);
+    commits::check_committed_offsets(history, &mut report);
+    topics::check_topic_existence(history, &mut report);
     for event in history {
         if let Event::Rejected { partition, description, .. } = event {
-            report.add(AnomalyKind::UnexpectedError, || format!("partition {partition}: {description}"));
+            report.add_anomaly(AnomalyKind::UnexpectedError, || format!("partition {partition}: {description}"));
         }
     }
     report.anomalies.sort();
@@ -192,7 +192,7 @@ fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
     retained
 }
 
-fn count(history: &[Event], report: &mut CheckReport) {
+fn count_acked_operations(history: &[Event], report: &mut CheckReport) {
     for event in history {
         match event {
             Event::Produced { count, acks: Acks::All, outcome: ProduceOutcome::Acked { .. }, .. } => {

@@ -5,7 +5,7 @@
 
 /// Identifies a record value by its producer and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Value {
+pub struct RecordValueId {
     /// The index of the producer in the test harness. Not Kafka's producer ID.
     pub producer: u32,
     /// The zero-based position among the values that this producer sent to this partition.
@@ -21,7 +21,7 @@ pub struct RecordRun {
     /// The offset of the first record.
     pub offset: i64,
     /// The value of the first record.
-    pub first_value: Value,
+    pub first_value: RecordValueId,
     /// The number of records.
     pub count: u64,
 }
@@ -72,7 +72,7 @@ pub enum Event {
         /// The destination partition.
         partition: i32,
         /// The first value in the batch.
-        first_value: Value,
+        first_value: RecordValueId,
         /// The number of values in the batch.
         count: u64,
         /// The requested acknowledgement level.

@@ -9,5 +9,5 @@ mod events;
 pub use checker::transactions::{
     ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
 };
-pub use checker::{Anomaly, AnomalyKind, CheckReport, check, check_cluster};
-pub use events::{Acks, Event, ProduceOutcome, RecordRun, Span, Tick, UNKNOWN_PRODUCER, Value};
+pub use checker::{Anomaly, AnomalyKind, CheckReport, check_cluster, check_single_node_history};
+pub use events::{Acks, Event, ProduceOutcome, RecordRun, RecordValueId, Span, Tick, UNKNOWN_PRODUCER};

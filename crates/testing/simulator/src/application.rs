@@ -8,7 +8,7 @@ mod verifier;
 use crate::machine::CLIENT_PORT;
 use crate::machine::peers::{ProcessTransport, SimNetwork};
 use crate::model::EventCounts;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use crate::options::{Options, RngSubsystem, subsystem_rng};
 use crate::trace::Trace;
 use client::{Client, ClientOptions};
@@ -25,10 +25,10 @@ use streams::{App, GroupProtocol, Handle, ProcessingGuarantee, StateStorage};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use types::{SeededRng, Uuid};
-use verifier::{COUNTS_TOPIC, STORE, WORDS_TOPIC, WordCountVerifier};
+use verifier::{COUNTS_TOPIC, STATE_STORE_NAME, WORDS_TOPIC, WordCountVerifier};
 
-const NAME: &str = "counter";
-const INSTANCES: usize = 2;
+const APPLICATION_NAME: &str = "counter";
+const INSTANCE_COUNT: usize = 2;
 /// The simulated machine number of the first application instance. It is higher than the machine number of any cluster
 /// node. The verifier runs on machine `FIRST_MACHINE - 1`.
 const FIRST_MACHINE: usize = 20;
@@ -39,7 +39,7 @@ fn count_words(builder: &StreamsBuilder) {
     builder
         .stream::<String, String>(WORDS_TOPIC)
         .group_by(|_, word| word.clone())
-        .count(STORE)
+        .count(STATE_STORE_NAME)
         .to_stream()
         .to(COUNTS_TOPIC);
 }
@@ -49,7 +49,7 @@ struct Process<T> {
     tasks: LocalSet,
     result: Rc<RefCell<Option<T>>>,
     /// Requests a graceful shutdown.
-    stop: watch::Sender<bool>,
+    stop_signal: watch::Sender<bool>,
     /// Keeps the process's simulated connections working until this guard is dropped.
     _liveness_guard: Arc<()>,
 }
@@ -65,7 +65,7 @@ impl<T: 'static> Process<T> {
         let mut options = ClientOptions::default();
         options.channel.peer_transport =
             Some(Arc::new(ProcessTransport { inner: between.app_transport(machine), process: Arc::downgrade(&alive) }));
-        let ((stop, stops), ended) = (watch::channel(false), Rc::clone(&result));
+        let ((stop_signal, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
                 match Client::connect(&format!("127.0.0.1:{CLIENT_PORT}"), options.clone()).await {
@@ -75,7 +75,7 @@ impl<T: 'static> Process<T> {
             };
             ended.replace(Some(main_fn(client, stops).await));
         });
-        Process { tasks, result, stop, _liveness_guard: alive }
+        Process { tasks, result, stop_signal, _liveness_guard: alive }
     }
 
     /// Polls the process's tasks. Returns its result once, after it has finished.
@@ -108,7 +108,7 @@ impl Instance {
         let name = format!("thalweg-sim-{}-{}", std::process::id(), NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed));
         let state_dir = std::env::temp_dir().join(name);
         drop(std::fs::remove_dir_all(&state_dir));
-        let instance_dir = state_dir.join(NAME).join("0");
+        let instance_dir = state_dir.join(APPLICATION_NAME).join("0");
         let written = std::fs::create_dir_all(&instance_dir)
             .and_then(|()| std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string()));
         written.expect("the temporary directory should be writable");
@@ -143,7 +143,7 @@ impl Application {
             (options.group_protocol, options.standby_replicas) = (GroupProtocol::Classic, rng.below(2) as usize);
             options.session_timeout = Duration::from_secs(3);
         }
-        if run.control == Some(Control::OffsetsCommittedSeparately) {
+        if run.control == Some(InjectedBug::OffsetsCommittedSeparately) {
             options.guarantee = ProcessingGuarantee::AtLeastOnce;
         }
         let (handle, (topics_created, has_topics)) = (Rc::default(), watch::channel(false));
@@ -154,7 +154,7 @@ impl Application {
             expects_every_count: options.cache_entries_max == 0,
         };
         Application {
-            instances: (0..INSTANCES).map(|_| Instance::new(&mut rng)).collect(),
+            instances: (0..INSTANCE_COUNT).map(|_| Instance::new(&mut rng)).collect(),
             verifier: Process::start(between, FIRST_MACHINE - 1, |client, stop| witness.run(client, stop)),
             rng,
             options,
@@ -174,14 +174,14 @@ impl Application {
             seen.counted += counted?;
             self.is_verified = true;
         }
-        for at in 0..INSTANCES {
+        for at in 0..INSTANCE_COUNT {
             match self.instances[at].process.as_mut().map(Process::poll) {
-                None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start(at, between),
+                None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start_instance(at, between),
                 None | Some(None) => {}
                 Some(Some(Err(error))) if !is_cluster_unreachable(&error) => {
                     return Err(format!("an application instance exited: {error}"));
                 }
-                Some(Some(_)) => self.kill(at, between),
+                Some(Some(_)) => self.kill_instance(at, between),
             }
         }
         // Client connections run as tasks on the runtime, so let them make progress.
@@ -189,10 +189,10 @@ impl Application {
         Ok(())
     }
 
-    fn start(&mut self, at: usize, between: &SimNetwork) {
+    fn start_instance(&mut self, at: usize, between: &SimNetwork) {
         let options =
             streams::StreamsOptions { state_dir: self.instances[at].state_dir.clone(), ..self.options.clone() };
-        let app = App::new(NAME, count_words, options).expect("the topology should be valid");
+        let app = App::new(APPLICATION_NAME, count_words, options).expect("the topology should be valid");
         self.handle.replace(Some(app.handle()));
         let main_fn = async |client, mut stop: watch::Receiver<bool>| {
             app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
@@ -201,18 +201,18 @@ impl Application {
     }
 
     /// Kills an instance. Requests that it has already sent may still arrive.
-    fn kill(&mut self, at: usize, between: &mut SimNetwork) {
+    fn kill_instance(&mut self, at: usize, between: &mut SimNetwork) {
         self.instances[at].process = None;
         between.on_process_exit(FIRST_MACHINE + at, false);
     }
 
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
     pub(crate) fn stop_random_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
-        let (at, stop_mode) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
+        let (at, stop_mode) = (self.rng.below(INSTANCE_COUNT as u64) as usize, self.rng.below(6));
         trace.record("instance exit", [at as i64, stop_mode.cast_signed(), 0, 0]);
         match &self.instances[at].process {
-            Some(process) if stop_mode == 0 => drop(process.stop.send_replace(true)),
-            _ => self.kill(at, between),
+            Some(process) if stop_mode == 0 => drop(process.stop_signal.send_replace(true)),
+            _ => self.kill_instance(at, between),
         }
         if stop_mode == 1 {
             self.instances[at] = Instance::new(&mut self.rng);
@@ -221,7 +221,7 @@ impl Application {
 
     /// Stops producing input and starts verifying the results.
     pub(crate) fn finish_input(&self) {
-        self.verifier.stop.send_replace(true);
+        self.verifier.stop_signal.send_replace(true);
     }
 
     pub(crate) fn pending_work(&self) -> Option<String> {

@@ -50,7 +50,7 @@ impl ClientConnections {
     }
 
     /// Returns the node whose response is next in order, if that response is ready.
-    pub(crate) fn next(&self) -> Option<usize> {
+    pub(crate) fn next_ready_node(&self) -> Option<usize> {
         self.in_flight_nodes
             .front()
             .copied()
@@ -59,7 +59,7 @@ impl ClientConnections {
 
     /// Returns the next response for the client.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
-        let frame = self.connections.get_mut(&self.next()?)?.receive_response()?;
+        let frame = self.connections.get_mut(&self.next_ready_node()?)?.receive_response()?;
         self.in_flight_nodes.pop_front();
         Some(frame)
     }

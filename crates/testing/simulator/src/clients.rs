@@ -11,8 +11,8 @@ mod share_consumer;
 mod txn_producer;
 
 pub(crate) use admin::Admin;
-pub(crate) use committed_reader::{ReadCommittedConsumer, committed, committed_fetch};
-pub(crate) use consumer::{Consumer, read, sessionless_fetch};
+pub(crate) use committed_reader::{ReadCommittedConsumer, committed_fetch, committed_records};
+pub(crate) use consumer::{Consumer, parse_records_from, sessionless_fetch};
 pub(crate) use member::{Member, SimOffsetCommitter, fetch_offsets};
 pub(crate) use producer::Producer;
 pub(crate) use replica_mover::SimReplicaMover;
@@ -20,7 +20,7 @@ pub(crate) use share_consumer::{SHARE_GROUP, SimShareConsumer};
 pub(crate) use txn_producer::SimTxnProducer;
 
 use crate::model::Model;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use protocol::frame;
 use protocol::wire::{Decode, Encode, Reader, Request};
 use std::collections::VecDeque;
@@ -30,10 +30,10 @@ use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
 /// The indexes of the clients that use the `ledger` topic, which transactional producers write to.
-pub(crate) const LEDGER_CLIENTS: [usize; 3] = [9, 10, 11];
+pub(crate) const LEDGER_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
 
 /// The index of the admin client.
-pub(crate) const ADMIN: usize = 0;
+pub(crate) const ADMIN_CLIENT_INDEX: usize = 0;
 /// How long a client waits for a response before it closes its connection, in milliseconds.
 const REQUEST_TIMEOUT_MS: i64 = 60_000;
 
@@ -57,7 +57,7 @@ pub(crate) struct SimClientContext<'a> {
     pub(crate) is_tiered: bool,
     /// The run's negative control, if any: a safety measure that is disabled on purpose to prove that the simulator
     /// notices. Some controls make a client request a weaker guarantee than the model checks for.
-    pub(crate) control: Option<Control>,
+    pub(crate) control: Option<InjectedBug>,
 }
 
 /// A simulated client.
@@ -111,7 +111,7 @@ impl<T> InFlightRequests<T> {
         cx.outbox.push((frame.expect("the simulator's requests should be valid in their versions"), expects_response));
     }
 
-    fn next(&mut self) -> Option<(i16, T)> {
+    fn pop_oldest(&mut self) -> Option<(i16, T)> {
         self.requests.pop_front().map(|(_, version, _, context)| (version, context))
     }
 
@@ -169,7 +169,7 @@ fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -
 }
 
 /// Decodes a response.
-fn decode<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'a>, String> {
+fn decode_response<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'a>, String> {
     let mut reader = Reader::new(frame);
     frame::decode_response_header(&mut reader, R::KEY, version).map_err(|error| error.to_string())?;
     R::Response::decode(&mut reader, version).map_err(|error| format!("invalid {} response: {error}", R::KEY.name()))

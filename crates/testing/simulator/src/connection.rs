@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// Records that a future was woken. As in a real node, a response that is never woken is never polled again.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl Wake for WakeFlag {
 
 /// An entry in the response queue, which is in request order.
 enum ResponseSlot {
-    Waiting(Pending),
+    Waiting(ResponseFuture),
     Sending(SendingResponse),
     Close,
 }
@@ -63,12 +63,12 @@ pub(crate) struct SimConnection {
     woken: Arc<WakeFlag>,
     waker: Waker,
     /// Request frames in flight to the node.
-    inbound: VecDeque<Vec<u8>>,
+    inbound_requests: VecDeque<Vec<u8>>,
     response_queue: VecDeque<ResponseSlot>,
     /// The pending reply to a request that must complete before the node processes later requests on this connection.
     blocking_request: Option<BlockingReply>,
     /// Responses in flight to the client.
-    outbound: VecDeque<Vec<u8>>,
+    outbound_responses: VecDeque<Vec<u8>>,
     /// Whether the node has closed the connection.
     closed: bool,
 }
@@ -76,12 +76,12 @@ pub(crate) struct SimConnection {
 impl SimConnection {
     /// Opens a client connection.
     pub(crate) fn new(node: &mut SteppedNode, client: usize) -> SimConnection {
-        Self::from_connection(node.connect(local(10_000, client)))
+        Self::from_connection(node.connect(localhost_address(10_000, client)))
     }
 
     /// Opens a connection from another machine's node. Returns `None` if nothing listens on `port`.
     pub(crate) fn connect_from_node(node: &mut SteppedNode, port: u16, from: usize) -> Option<SimConnection> {
-        node.connect_to_port(port, local(20_000, from)).map(Self::from_connection)
+        node.connect_to_port(port, localhost_address(20_000, from)).map(Self::from_connection)
     }
 
     fn from_connection(connection: SteppedConnection) -> SimConnection {
@@ -90,26 +90,26 @@ impl SimConnection {
             connection,
             waker: Waker::from(Arc::clone(&woken)),
             woken,
-            inbound: VecDeque::new(),
+            inbound_requests: VecDeque::new(),
             response_queue: VecDeque::new(),
             blocking_request: None,
-            outbound: VecDeque::new(),
+            outbound_responses: VecDeque::new(),
             closed: false,
         }
     }
 
     /// Queues a size-prefixed frame from the client.
     pub(crate) fn send(&mut self, frame: Vec<u8>) {
-        self.inbound.push_back(frame);
+        self.inbound_requests.push_back(frame);
     }
 
     /// Returns the next frame to be delivered to the node.
     pub(crate) fn next_frame(&mut self) -> Option<&mut Vec<u8>> {
-        self.inbound.front_mut()
+        self.inbound_requests.front_mut()
     }
 
     pub(crate) fn has_frame(&self) -> bool {
-        !self.inbound.is_empty() && !self.closed && self.blocking_request.is_none()
+        !self.inbound_requests.is_empty() && !self.closed && self.blocking_request.is_none()
     }
 
     /// Returns whether a response may be able to make progress.
@@ -126,32 +126,32 @@ impl SimConnection {
     }
 
     pub(crate) fn has_reply(&self) -> bool {
-        !self.outbound.is_empty()
+        !self.outbound_responses.is_empty()
     }
 
     /// Returns whether nothing is in flight or pending in either direction.
     pub(crate) fn is_idle(&self) -> bool {
-        self.inbound.is_empty()
+        self.inbound_requests.is_empty()
             && self.blocking_request.is_none()
             && self.response_queue.is_empty()
-            && self.outbound.is_empty()
+            && self.outbound_responses.is_empty()
     }
 
     /// Returns whether the node has closed the connection and the client has read all earlier responses.
     pub(crate) fn is_finished(&self) -> bool {
-        self.closed && self.outbound.is_empty()
+        self.closed && self.outbound_responses.is_empty()
     }
 
     /// Delivers the next response to the client, without its size prefix.
     pub(crate) fn receive_response(&mut self) -> Option<Vec<u8>> {
-        self.outbound.pop_front().map(|frame| frame[4..].to_vec())
+        self.outbound_responses.pop_front().map(|frame| frame[4..].to_vec())
     }
 
     /// Delivers the next request to the node.
     pub(crate) fn deliver_request(&mut self, trace: &mut Trace) {
-        let Some(frame) = self.inbound.pop_front() else { return };
+        let Some(frame) = self.inbound_requests.pop_front() else { return };
         trace.hash_bytes(&frame);
-        let is_followed = !self.inbound.is_empty();
+        let is_followed = !self.inbound_requests.is_empty();
         self.connection.set_pipelined(is_followed);
         self.woken.0.fetch_or(is_followed, Ordering::Relaxed);
         let reply = self.connection.send_frame(&frame[4..]);
@@ -182,7 +182,7 @@ impl SimConnection {
             Reply::Close(_) => ResponseSlot::Close,
         };
         if matches!(slot, ResponseSlot::Close) {
-            self.inbound.clear();
+            self.inbound_requests.clear();
         }
         self.response_queue.push_back(slot);
     }
@@ -207,7 +207,7 @@ impl SimConnection {
                 SendProgress::Done => {
                     let frame = std::mem::take(&mut sending.out);
                     trace.hash_bytes(&frame);
-                    self.outbound.push_back(frame);
+                    self.outbound_responses.push_back(frame);
                     self.response_queue.pop_front();
                     // The new head of the queue may have been woken earlier, so poll it again, as a real connection
                     // does.
@@ -217,13 +217,13 @@ impl SimConnection {
             ResponseSlot::Close => {
                 self.closed = true;
                 self.response_queue.clear();
-                self.inbound.clear();
+                self.inbound_requests.clear();
             }
         }
     }
 }
 
-fn local(first: u16, number: usize) -> SocketAddr {
+fn localhost_address(first: u16, number: usize) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), first + u16::try_from(number).unwrap_or(0))
 }
 

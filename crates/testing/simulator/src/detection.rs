@@ -1,23 +1,23 @@
 //! Checks that the simulator detects a negative control (a deliberately injected bug).
 
-use crate::negative_controls::{Control, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS};
+use crate::negative_controls::{InjectedBug, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS};
 use crate::options::Options;
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
 
 /// Returns the first of `seeds` whose run detects `control`, with that run's outcome.
 #[must_use]
-pub fn find_detecting_seed(control: Control, mut seeds: Range<u64>, steps: u64) -> Option<(u64, RunOutcome)> {
+pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u64) -> Option<(u64, RunOutcome)> {
     seeds.find_map(|seed| {
-        let options = match control.nodes() {
-            _ if TIERED_STORAGE_CONTROLS.contains(&control) => Options::tiered(seed, steps, 1),
-            _ if STREAMS_CONTROLS.contains(&control) => Options::streams(seed, steps, 1),
+        let options = match control.required_node_count() {
+            _ if TIERED_STORAGE_CONTROLS.contains(&control) => Options::for_tiered_storage(seed, steps, 1),
+            _ if STREAMS_CONTROLS.contains(&control) => Options::for_streams_app(seed, steps, 1),
             1 => Options::new(seed, steps),
-            nodes => Options::cluster(seed, steps, nodes),
+            nodes => Options::for_cluster(seed, steps, nodes),
         };
         let mut options = Options { control: Some(control), ..options };
         // Inject disk errors only for `SyncRetried`, because that injected bug has no effect until a sync fails.
-        options.faults.disk_errors = control == Control::SyncRetried;
+        options.faults.disk_errors = control == InjectedBug::SyncRetried;
         options.faults.bit_flips = false;
         let outcome = run(&options);
         outcome.violation.is_some().then_some((seed, outcome))

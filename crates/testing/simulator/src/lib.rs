@@ -24,8 +24,8 @@ mod world;
 pub use detection::find_detecting_seed;
 pub use model::{ALL_SCENARIOS, EventCounts, RiskyScenario, ScenarioCounts};
 pub use negative_controls::{
-    CLUSTER_CONTROLS, Control, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
+    CLUSTER_CONTROLS, InjectedBug, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
 };
-pub use options::{Faults, Options};
+pub use options::{EnabledFaults, Options};
 pub use shrink::shrink;
 pub use world::{RunOutcome, run};

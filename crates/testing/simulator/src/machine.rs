@@ -6,7 +6,7 @@ use crate::clock::SimClock;
 use crate::disk::FakeSyncDisk;
 use crate::machine::peers::ProcessTransport;
 use crate::model::LOCK_MS;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use crate::options::{Options, RngSubsystem, instance_rng};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
@@ -54,7 +54,7 @@ pub(crate) struct Machine {
     properties: Properties,
     peer_connections: PeerConnections,
     seed_rng: SeededRng,
-    control: Option<Control>,
+    control: Option<InjectedBug>,
     /// Whether one of the node's log directories was left out of `log.dirs` at startup. The data in that directory is
     /// still intact.
     pub(crate) is_missing_log_dir: bool,
@@ -78,9 +78,10 @@ impl Machine {
         let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
         let mut rng = generator(RngSubsystem::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
-        let is_founder = options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controllers().start);
-        let directory = format(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
-        let mut properties = properties(dirs, options, &mut rng);
+        let is_founder =
+            options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controller_indexes().start);
+        let directory = format_storage(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
+        let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
         Ok(Machine {
             disk,
@@ -127,11 +128,11 @@ impl Machine {
         }
         let startup = NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let disk: Arc<dyn Disk> = match self.control.and_then(Control::fake_sync_mode) {
+        let disk: Arc<dyn Disk> = match self.control.and_then(InjectedBug::fake_sync_mode) {
             Some(mode) => Arc::new(FakeSyncDisk { disk, mode }),
             None => disk,
         };
-        if self.control == Some(Control::VoteNotPersisted) {
+        if self.control == Some(InjectedBug::VoteNotPersisted) {
             erase_vote(&self.disk).map_err(|error| error.to_string())?;
         }
         self.process = Arc::default();
@@ -144,12 +145,12 @@ impl Machine {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
             network: Network::Frames,
-            workers: Arc::new(SequentialExecutor),
+            startup_runner: Arc::new(SequentialExecutor),
             peer_connections: Some(self.peer_connections.clone()),
             tiered_storage,
             seed: self.seed_rng.next_u64(),
             wal_area_bytes: if self.is_standalone { partition_log::AREA_BYTES } else { WAL_HALF_BYTES },
-            disabled_checks: self.control.map(Control::disabled_checks).unwrap_or_default(),
+            disabled_checks: self.control.map(InjectedBug::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
@@ -164,7 +165,7 @@ impl Machine {
     pub(crate) fn snapshot_end(&self) -> Offset {
         let files = self
             .disk
-            .list(&Path::new("/d1").join(raft_runtime::METADATA_DIR))
+            .list_entries(&Path::new("/d1").join(raft_runtime::METADATA_DIR))
             .expect("the metadata log directory should exist");
         let snapshots = files.iter().filter_map(|file| raft::SnapshotId::parse(&file.name));
         snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
@@ -177,7 +178,7 @@ impl Machine {
 
     /// Runs one of the three stages of a log directory's group commit. Returns the new stage, or `None` if there is
     /// nothing to commit.
-    pub(crate) fn commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
+    pub(crate) fn advance_group_commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
         let node = self.node.as_mut()?;
         let stage = &mut self.commit_stages[dir];
         *stage = match *stage {
@@ -214,7 +215,7 @@ impl Machine {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seed_rng.next_u64());
         let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory = format(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seed_rng)?;
+        self.directory = format_storage(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seed_rng)?;
         self.was_wiped = true;
         Ok(())
     }
@@ -242,9 +243,10 @@ fn erase_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
 
 /// Returns a configuration with small limits, so that segment rolls, snapshots, retention and checkpoints occur in
 /// every run.
-fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properties {
+fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properties {
     let mut between = |low: u64, high: u64| (low + rng.below(high - low + 1)).to_string();
-    let durability = if options.control == Some(Control::HighWatermarkFromPageCache) { "pagecache" } else { "fsync" };
+    let durability =
+        if options.control == Some(InjectedBug::HighWatermarkFromPageCache) { "pagecache" } else { "fsync" };
     let mut properties = Properties::default();
     for (name, value) in [
         ("controller.listener.names", "CONTROLLER".to_owned()),
@@ -273,7 +275,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     ] {
         properties.set(name, value);
     }
-    if options.control == Some(Control::ElrIgnored) {
+    if options.control == Some(InjectedBug::ElrIgnored) {
         properties.set("unclean.leader.election.enable", "true");
     }
     if options.tiered_storage {
@@ -284,7 +286,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             ("rsm.config.storage.s3.bucket.name", "simulated".to_owned()),
             ("rsm.config.chunk.size", between(100, 2_000)),
             ("rlmm.config.remote.log.metadata.topic.num.partitions", between(1, 3)),
-            ("rlmm.config.remote.log.metadata.topic.replication.factor", options.brokers().len().to_string()),
+            ("rlmm.config.remote.log.metadata.topic.replication.factor", options.broker_indexes().len().to_string()),
             ("remote.log.manager.task.interval.ms", between(20, 500)),
             ("thalweg.remote.log.deleted.topic.retention.ms", between(0, 3_600_000)),
         ] {
@@ -320,8 +322,11 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     let clients = controllers - CONTROLLER_PORT + CLIENT_PORT;
     properties.set("node.id", (at + 1).to_string());
     let roles = [
-        options.brokers().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
-        options.controllers().contains(&at).then(|| ("controller", format!("CONTROLLER://127.0.0.1:{controllers}"))),
+        options.broker_indexes().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
+        options
+            .controller_indexes()
+            .contains(&at)
+            .then(|| ("controller", format!("CONTROLLER://127.0.0.1:{controllers}"))),
     ];
     let (roles, listeners): (Vec<&str>, Vec<String>) = roles.into_iter().flatten().unzip();
     properties.set("process.roles", roles.join(","));
@@ -331,11 +336,12 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     }
     let address = |at: usize| format!("127.0.0.1:{}", Machine::controller_port(at));
     if options.has_dynamic_quorum() {
-        let all: Vec<String> = options.controllers().map(address).collect();
+        let all: Vec<String> = options.controller_indexes().map(address).collect();
         properties.set("controller.quorum.bootstrap.servers", all.join(","));
         properties.set("controller.quorum.auto.join.enable", "true");
     } else {
-        let voters: Vec<String> = options.controllers().map(|at| format!("{}@{}", at + 1, address(at))).collect();
+        let voters: Vec<String> =
+            options.controller_indexes().map(|at| format!("{}@{}", at + 1, address(at))).collect();
         properties.set("controller.quorum.voters", voters.join(","));
     }
     for (name, value) in [
@@ -360,7 +366,7 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
 
 /// Writes and syncs the files that `thalweg storage format` writes. With `is_founder`, the node is the quorum's initial
 /// voter. Returns the ID of the first directory.
-fn format(
+fn format_storage(
     disk: &FaultyMemDisk,
     dirs: &[&str],
     now: Timestamp,

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_CONTROLS, Control, Options, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
+    CLUSTER_CONTROLS, InjectedBug, Options, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
     find_detecting_seed, run, shrink,
 };
 
@@ -35,7 +35,7 @@ struct Args {
 
 impl Args {
     /// Returns the number of steps. The default matches the tests, so that a seed that failed there also fails here.
-    fn steps(&self) -> u64 {
+    fn step_count(&self) -> u64 {
         self.steps.unwrap_or(if self.is_cluster() { Options::DEFAULT_CLUSTER_STEPS } else { Options::DEFAULT_STEPS })
     }
 
@@ -44,7 +44,7 @@ impl Args {
     }
 }
 
-fn parse() -> Result<Args, String> {
+fn parse_args() -> Result<Args, String> {
     let (negative_controls, no_shrink, keep_going, disk_errors) = (false, false, false, false);
     let mut args = Args {
         first_seed: 0,
@@ -101,7 +101,8 @@ fn parse() -> Result<Args, String> {
 }
 
 fn main() -> ExitCode {
-    match parse().and_then(|args| if args.negative_controls { run_negative_controls(&args) } else { run_seeds(&args) })
+    match parse_args()
+        .and_then(|args| if args.negative_controls { run_negative_controls(&args) } else { run_seeds(&args) })
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
@@ -118,30 +119,34 @@ fn run_seeds(args: &Args) -> Result<(), String> {
     let mut seen = thalweg_simulator::EventCounts::default();
     for seed in args.first_seed..args.first_seed + args.seed_count {
         let mut options = match args.nodes {
-            _ if args.split_roles => Options::with_split_roles(seed, args.steps()),
-            nodes if args.tiered_storage => Options::tiered(seed, args.steps(), nodes as usize),
-            nodes if args.streams => Options::streams(seed, args.steps(), nodes as usize),
-            1 => Options::new(seed, args.steps()),
-            nodes => Options::cluster(seed, args.steps(), nodes as usize),
+            _ if args.split_roles => Options::with_split_roles(seed, args.step_count()),
+            nodes if args.tiered_storage => Options::for_tiered_storage(seed, args.step_count(), nodes as usize),
+            nodes if args.streams => Options::for_streams_app(seed, args.step_count(), nodes as usize),
+            1 => Options::new(seed, args.step_count()),
+            nodes => Options::for_cluster(seed, args.step_count(), nodes as usize),
         };
         options.faults.disk_errors |= args.disk_errors;
         options.logs.clone_from(&args.logs);
         let outcome = run(&options);
-        steps += outcome.steps;
+        steps += outcome.executed_steps;
         seen.add(&outcome.counts);
         if args.keep_going && outcome.violation.is_some() {
             breaches += 1;
-            println!("seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default());
+            println!("seed {seed}, step {}: {}", outcome.executed_steps, outcome.violation.unwrap_or_default());
         } else if outcome.violation.is_some() {
             let (options, outcome) = if args.no_shrink { (options, outcome) } else { shrink(&options, outcome) };
             println!("{}{}", outcome.trace, outcome.logs);
             println!(
                 "seed {seed}: steps {}, clients {:#011b}, {:?}",
-                options.steps,
+                options.step_count,
                 options.clients & 0x1ff,
                 options.faults
             );
-            return Err(format!("seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default()));
+            return Err(format!(
+                "seed {seed}, step {}: {}",
+                outcome.executed_steps,
+                outcome.violation.unwrap_or_default()
+            ));
         }
         if args.seed_count == 1 {
             println!("{}hash {:016x}", outcome.trace, outcome.hash);
@@ -160,7 +165,7 @@ fn run_seeds(args: &Args) -> Result<(), String> {
 }
 
 fn run_negative_controls(args: &Args) -> Result<(), String> {
-    let controls: &[Control] = match args.nodes {
+    let controls: &[InjectedBug] = match args.nodes {
         _ if args.tiered_storage => &TIERED_STORAGE_CONTROLS,
         _ if args.streams => &STREAMS_CONTROLS,
         1 => &SINGLE_NODE_CONTROLS,
@@ -172,9 +177,13 @@ fn run_negative_controls(args: &Args) -> Result<(), String> {
         .copied()
         .filter(|control| args.control.as_ref().is_none_or(|name| format!("{control:?}") == *name))
     {
-        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seed_count, args.steps()) {
+        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seed_count, args.step_count()) {
             Some((seed, outcome)) => {
-                println!("{control:?}: seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default());
+                println!(
+                    "{control:?}: seed {seed}, step {}: {}",
+                    outcome.executed_steps,
+                    outcome.violation.unwrap_or_default()
+                );
             }
             None => missed.push(format!("{control:?} was not caught within {} seeds", args.seed_count)),
         }

@@ -18,14 +18,14 @@ pub use scenarios::{ALL_SCENARIOS, RiskyScenario, ScenarioCounts};
 
 pub(crate) use candidates::ReplicationInvariants;
 pub(crate) use clock_jumps::ClockJumps;
-pub(crate) use committed::Committed;
-pub(crate) use groups::{Groups, Handle};
+pub(crate) use committed::CommittedRecords;
+pub(crate) use groups::{CommitHandle, ConsumerGroupsModel};
 pub(crate) use log::{LogModel, OffsetLowerBounds};
 pub(crate) use replicas::ObservedLeaders;
 pub(crate) use scenarios::ScenarioDetector;
 pub(crate) use share_group::{LOCK_MS, ShareFetchContext, ShareGroupModel};
-pub(crate) use topics::{Change, Topic, Topics};
-pub(crate) use transactions::{Entry, TransactionModel};
+pub(crate) use topics::{Topic, TopicChange, TopicsModel};
+pub(crate) use transactions::{LedgerRecord, TransactionModel};
 
 use crate::topics::LEDGER_TOPIC;
 use server::{PartitionView, SteppedNode};
@@ -33,20 +33,20 @@ use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
 /// A topic ID and partition index.
-pub(crate) type Key = (Uuid, i32);
+pub(crate) type PartitionKey = (Uuid, i32);
 
 /// The expected state of the system, derived from all observations so far.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     /// The first violation.
     violation: Option<String>,
-    pub(crate) logs: BTreeMap<Key, LogModel>,
-    pub(crate) topics: Topics,
-    pub(crate) groups: Groups,
+    pub(crate) logs: BTreeMap<PartitionKey, LogModel>,
+    pub(crate) topics: TopicsModel,
+    pub(crate) groups: ConsumerGroupsModel,
     pub(crate) transactions: TransactionModel,
     pub(crate) share_group: ShareGroupModel,
     pub(crate) replicas: ObservedLeaders,
-    pub(crate) committed: Committed,
+    pub(crate) committed: CommittedRecords,
     candidates: ReplicationInvariants,
     /// Detects which risky scenarios the run has covered. Only used in a cluster.
     pub(crate) scenarios: ScenarioDetector,
@@ -67,29 +67,29 @@ pub(crate) struct Model {
 /// Tracks periods of low disk space.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LowDiskPeriods {
-    started: u64,
-    ended: u64,
+    started_count: u64,
+    ended_count: u64,
 }
 
 impl LowDiskPeriods {
     /// Records the start of a shortage.
     pub(crate) fn start(&mut self) {
-        self.started += 1;
+        self.started_count += 1;
     }
 
     /// Records the end of all shortages: a node that starts from now on has enough disk space.
     pub(crate) fn end(&mut self) {
-        self.ended = self.started;
+        self.ended_count = self.started_count;
     }
 
     /// Returns a marker of the current moment for [`LowDiskPeriods::occurred_since`].
-    pub(crate) fn marker(&self) -> u64 {
-        self.ended
+    pub(crate) fn current_marker(&self) -> u64 {
+        self.ended_count
     }
 
     /// Returns whether there was a shortage at or after `mark`.
     pub(crate) fn occurred_since(&self, mark: u64) -> bool {
-        self.started > mark
+        self.started_count > mark
     }
 }
 
@@ -148,7 +148,7 @@ pub struct EventCounts {
     pub leaderless_runs: u64,
     /// Partitions in which a producer retried a record that had already been deleted, and a replica that never had the
     /// record appended it as new.
-    pub reappended_partitions: u64,
+    pub partitions_with_reappends: u64,
     /// Wall clock jumps.
     pub clock_jumps: u64,
     /// Wall clock jumps that left the nodes' clocks out of sync.
@@ -178,7 +178,7 @@ pub struct EventCounts {
 impl EventCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &EventCounts) {
-        for (sum, more) in self.fields().into_iter().zip((*other).clone().fields()) {
+        for (sum, more) in self.counters_mut().into_iter().zip((*other).clone().counters_mut()) {
             *sum += *more;
         }
         self.scenarios.add(&other.scenarios);
@@ -189,7 +189,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 37] {
+    fn counters_mut(&mut self) -> [&mut u64; 37] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -202,7 +202,7 @@ impl EventCounts {
             acked_batches retried_batches deduplicated_batches read offset_commits assignments metadata_changes deletions power_losses
             recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted
             compactions network_partitions controllers voters_removed disk_wipes leaderless_runs clock_jumps leaders reassignments dir_moves remote_segments
-            store_faults counted instance_exits checked_records clock_skews false_exit_reports reappended_partitions late_responses
+            store_faults counted instance_exits checked_records clock_skews false_exit_reports partitions_with_reappends late_responses
         }
     }
 }
@@ -234,7 +234,7 @@ impl Model {
         self.logs.values_mut().for_each(|log| log.is_corrupt = true);
     }
 
-    /// Records a violation if the log check result `found` is an error. Unlike [`Model::check`], this also applies
+    /// Records a violation if the log check result `found` is an error. Unlike [`Model::record_if_violation`], this also applies
     /// after disk corruption.
     pub(crate) fn check_log(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
@@ -247,7 +247,7 @@ impl Model {
     }
 
     /// Passes the error in `found`, if any, to [`Model::record_violation`].
-    pub(crate) fn check(&mut self, found: Result<(), String>) {
+    pub(crate) fn record_if_violation(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
             self.record_violation(reason);
         }
@@ -259,7 +259,7 @@ impl Model {
         self.next_value
     }
 
-    pub(crate) fn log(&mut self, key: Key) -> &mut LogModel {
+    pub(crate) fn log_model_mut(&mut self, key: PartitionKey) -> &mut LogModel {
         let (is_damaged, is_replicated) = (self.is_corrupt, self.is_replicated);
         self.logs.entry(key).or_insert_with(|| LogModel::new(is_damaged, is_replicated))
     }
@@ -279,15 +279,15 @@ impl Model {
             if self.is_corrupt {
                 continue;
             }
-            let log = self.log(key);
+            let log = self.log_model_mut(key);
             let found = log.check_node_offsets(view.log_start.0, view.high_watermark.0);
-            self.check(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
         }
     }
 
     /// Returns a partition's latest leader epoch, as fresh metadata would report it, or -1 with a single node. A stale
     /// leader rejects requests with this epoch (KIP-320).
-    pub(crate) fn leader_epoch(&self, key: Key) -> i32 {
+    pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
         self.replicas.leader_epoch(key)
     }
 
@@ -306,7 +306,7 @@ impl Model {
     pub(crate) fn check_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::Status) {
         self.scenarios.observe_quorum(at, quorum);
         let found = self.replicas.check_quorum(at, quorum);
-        self.check(found);
+        self.record_if_violation(found);
         for view in views.iter().filter(|view| !view.is_offline) {
             self.check_offset_order(view);
             let key = (view.topic_id, view.partition.partition.0);
@@ -316,9 +316,13 @@ impl Model {
             self.scenarios.observe_replica(at, key, view);
             let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end_offset);
             let found = self.replicas.check_partition(at, key, view, confirmed);
-            self.check(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
             if view.is_local_leader && view.leader_epoch.0 == self.replicas.leader_epoch(key) {
-                self.check(self.groups.check_against_log_end(&view.partition.topic, key.1, view.log_end.0));
+                self.record_if_violation(self.groups.check_against_log_end(
+                    &view.partition.topic,
+                    key.1,
+                    view.log_end.0,
+                ));
             }
         }
         (self.counts.controllers, self.counts.leaders) = self.replicas.election_counts();
@@ -335,7 +339,7 @@ impl Model {
     ) {
         let has_truncated = self.committed.check_quorum(node, quorum, snapshot_end);
         self.scenarios.counts.record_if(has_truncated == Ok(true), RiskyScenario::MetadataLogTruncated);
-        self.check(has_truncated.map(drop));
+        self.record_if_violation(has_truncated.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
             // A replica that copied an already compacted log does not know the leader epochs of the offsets that
             // compaction removed.
@@ -343,7 +347,7 @@ impl Model {
             let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
             let key = (view.topic_id, view.partition.partition.0);
             let found = self.committed.check_replica(key, view.high_watermark, epoch);
-            self.check(found.map_err(|reason| format!("{} on node {node}: {reason}", view.partition)));
+            self.record_if_violation(found.map_err(|reason| format!("{} on node {node}: {reason}", view.partition)));
         }
     }
 
@@ -355,11 +359,11 @@ impl Model {
         views: &[PartitionView],
         new_disk: Option<Uuid>,
     ) {
-        let found = self.candidates.check_metadata(at, &node.metadata(), node.quorum().high_watermark);
-        self.check(found);
+        let found = self.candidates.check_metadata(at, &node.metadata(), node.quorum_status().high_watermark);
+        self.record_if_violation(found);
         for view in views.iter().filter(|view| !view.is_offline) {
             let found = self.candidates.check_replica(at, view, new_disk);
-            self.check(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
         }
     }
 
@@ -368,12 +372,12 @@ impl Model {
         let mut logs = self.logs.iter();
         let found =
             logs.try_for_each(|(key, log)| self.candidates.check_acked_durability(*key, log.acked_end_offset()));
-        self.check(found);
+        self.record_if_violation(found);
     }
 
     /// Checks that the share group has not skipped any record of a partition before `end`.
-    pub(crate) fn check_share_progress(&mut self, key: Key, end: i64) -> Result<(), String> {
-        let log = self.log(key);
+    pub(crate) fn check_share_progress(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
+        let log = self.log_model_mut(key);
         // If the topic has retention, check no offsets. Its log start offset is unreliable, because segments deleted by
         // retention may reappear after a crash.
         let start = if log.has_retention { end } else { log.log_start().max(log.delete_records_offset) };

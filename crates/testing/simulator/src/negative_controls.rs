@@ -17,7 +17,7 @@ use server::DisabledSafetyChecks;
 
 /// A deliberately disabled safety measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Control {
+pub enum InjectedBug {
     /// Files are never synced.
     FileSyncSkipped,
     /// Directories are never synced.
@@ -69,50 +69,50 @@ pub enum Control {
 }
 
 /// The negative controls (injected bugs) that a single-node run can detect.
-pub const SINGLE_NODE_CONTROLS: [Control; 14] = [
-    Control::FileSyncSkipped,
-    Control::DirectorySyncSkipped,
-    Control::HighWatermarkFromPageCache,
-    Control::AckBeforeCommit,
-    Control::IndexNotRebuilt,
-    Control::TornTailAccepted,
-    Control::ProducerStateNotRebuilt,
-    Control::SyncRetried,
-    Control::NotDeduplicated,
-    Control::BufferReused,
-    Control::EndTxnEpochIgnored,
-    Control::UncommittedRead,
-    Control::AbortedCompactedAsCommitted,
-    Control::AcceptedRedelivered,
+pub const SINGLE_NODE_CONTROLS: [InjectedBug; 14] = [
+    InjectedBug::FileSyncSkipped,
+    InjectedBug::DirectorySyncSkipped,
+    InjectedBug::HighWatermarkFromPageCache,
+    InjectedBug::AckBeforeCommit,
+    InjectedBug::IndexNotRebuilt,
+    InjectedBug::TornTailAccepted,
+    InjectedBug::ProducerStateNotRebuilt,
+    InjectedBug::SyncRetried,
+    InjectedBug::NotDeduplicated,
+    InjectedBug::BufferReused,
+    InjectedBug::EndTxnEpochIgnored,
+    InjectedBug::UncommittedRead,
+    InjectedBug::AbortedCompactedAsCommitted,
+    InjectedBug::AcceptedRedelivered,
 ];
 
 /// The negative controls (injected bugs) that only a multi-node run can detect.
-pub const CLUSTER_CONTROLS: [Control; 7] = [
-    Control::PendingIsrIgnored,
-    Control::IsrJoinedTooEarly,
-    Control::FollowerUnsynced,
-    Control::EpochNotCompared,
-    Control::VoteNotPersisted,
-    Control::ElrIgnored,
-    Control::WipedReplicaLeads,
+pub const CLUSTER_CONTROLS: [InjectedBug; 7] = [
+    InjectedBug::PendingIsrIgnored,
+    InjectedBug::IsrJoinedTooEarly,
+    InjectedBug::FollowerUnsynced,
+    InjectedBug::EpochNotCompared,
+    InjectedBug::VoteNotPersisted,
+    InjectedBug::ElrIgnored,
+    InjectedBug::WipedReplicaLeads,
 ];
 
 /// The negative controls (injected bugs) that only a run with tiered storage can detect.
-pub const TIERED_STORAGE_CONTROLS: [Control; 1] = [Control::UploadsNotPersisted];
+pub const TIERED_STORAGE_CONTROLS: [InjectedBug; 1] = [InjectedBug::UploadsNotPersisted];
 
 /// The negative controls (injected bugs) that only a run with a streams application can detect.
-pub const STREAMS_CONTROLS: [Control; 1] = [Control::OffsetsCommittedSeparately];
+pub const STREAMS_CONTROLS: [InjectedBug; 1] = [InjectedBug::OffsetsCommittedSeparately];
 
-impl Control {
+impl InjectedBug {
     /// Returns the number of nodes needed to detect this control.
-    pub(crate) fn nodes(self) -> usize {
+    pub(crate) fn required_node_count(self) -> usize {
         if CLUSTER_CONTROLS.contains(&self) { 3 } else { 1 }
     }
 
     /// Returns the faults to inject into the object store until the run's final phase.
-    pub(crate) fn store_faults(control: Option<Control>) -> StoreFaults {
+    pub(crate) fn store_faults(control: Option<InjectedBug>) -> StoreFaults {
         match control {
-            Some(Control::UploadsNotPersisted) => StoreFaults { lost_write_percent: 20, ..StoreFaults::default() },
+            Some(InjectedBug::UploadsNotPersisted) => StoreFaults { lost_write_percent: 20, ..StoreFaults::default() },
             _ => StoreFaults {
                 reject_percent: 10,
                 lost_response_percent: 5,
@@ -125,7 +125,7 @@ impl Control {
 
     /// Returns the replica Fetch request to send in place of `request` under this control.
     pub(crate) fn tamper_with_fetch(self, request: PeerRequest) -> PeerRequest {
-        if (self, request.key) != (Control::EpochNotCompared, ApiKey::Fetch) {
+        if (self, request.key) != (InjectedBug::EpochNotCompared, ApiKey::Fetch) {
             return request;
         }
         let read = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
@@ -139,9 +139,9 @@ impl Control {
     /// Returns how the disk fakes syncs under this control.
     pub(crate) fn fake_sync_mode(self) -> Option<FakeSyncMode> {
         match self {
-            Control::FileSyncSkipped => Some(FakeSyncMode::Sync),
-            Control::DirectorySyncSkipped => Some(FakeSyncMode::SyncDir),
-            Control::SyncRetried => Some(FakeSyncMode::Retry),
+            InjectedBug::FileSyncSkipped => Some(FakeSyncMode::Sync),
+            InjectedBug::DirectorySyncSkipped => Some(FakeSyncMode::SyncDir),
+            InjectedBug::SyncRetried => Some(FakeSyncMode::Retry),
             _ => None,
         }
     }
@@ -150,17 +150,19 @@ impl Control {
     pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
         DisabledSafetyChecks {
             logs: partition_log::DisabledSafetyChecks {
-                skip_index_rebuild: types::NegativeControl::new(self == Control::IndexNotRebuilt),
-                skip_torn_tail_truncation: types::NegativeControl::new(self == Control::TornTailAccepted),
-                skip_producer_replay: types::NegativeControl::new(self == Control::ProducerStateNotRebuilt),
-                skip_aborted_record_check: types::NegativeControl::new(self == Control::AbortedCompactedAsCommitted),
+                skip_index_rebuild: types::NegativeControl::new(self == InjectedBug::IndexNotRebuilt),
+                skip_torn_tail_truncation: types::NegativeControl::new(self == InjectedBug::TornTailAccepted),
+                skip_producer_replay: types::NegativeControl::new(self == InjectedBug::ProducerStateNotRebuilt),
+                skip_aborted_record_check: types::NegativeControl::new(
+                    self == InjectedBug::AbortedCompactedAsCommitted,
+                ),
             },
             replicas: replication::DisabledSafetyChecks {
-                skip_pending_isr_members: types::NegativeControl::new(self == Control::PendingIsrIgnored),
-                skip_catch_up_before_join: types::NegativeControl::new(self == Control::IsrJoinedTooEarly),
-                skip_durable_high_watermark: types::NegativeControl::new(self == Control::FollowerUnsynced),
+                skip_pending_isr_members: types::NegativeControl::new(self == InjectedBug::PendingIsrIgnored),
+                skip_catch_up_before_join: types::NegativeControl::new(self == InjectedBug::IsrJoinedTooEarly),
+                skip_durable_high_watermark: types::NegativeControl::new(self == InjectedBug::FollowerUnsynced),
             },
-            skip_lost_replica_wait: types::NegativeControl::new(self == Control::WipedReplicaLeads),
+            skip_lost_replica_wait: types::NegativeControl::new(self == InjectedBug::WipedReplicaLeads),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! has its own random generator, so that disabling one subsystem changes the behavior of the other subsystems as little
 //! as possible.
 
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use std::ops::Range;
 use types::SeededRng;
 
@@ -13,7 +13,7 @@ const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1
 
 /// The faults that may be injected in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Faults {
+pub struct EnabledFaults {
     /// Power losses, at any disk operation.
     pub power_losses: bool,
     /// Process kills. Written data remains in the page cache.
@@ -31,11 +31,11 @@ pub struct Faults {
     pub missing_log_dirs: bool,
 }
 
-impl Faults {
+impl EnabledFaults {
     /// Picks the faults for a run. Almost all runs have restarts, disconnects and power losses; few have disk faults.
-    fn random(rng: &mut SeededRng) -> Faults {
+    fn random(rng: &mut SeededRng) -> EnabledFaults {
         let kind = rng.below(20);
-        Faults {
+        EnabledFaults {
             power_losses: kind != 0,
             kills: kind != 1,
             restarts: kind != 2,
@@ -53,7 +53,7 @@ pub struct Options {
     /// The seed of all randomness in the run.
     pub seed: u64,
     /// The number of steps before the run's final phase.
-    pub steps: u64,
+    pub step_count: u64,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of broker-only nodes. They have the lowest machine indexes.
@@ -62,7 +62,7 @@ pub struct Options {
     /// nor controller-only have both roles.
     pub controller_only_nodes: usize,
     /// Faults that may happen.
-    pub faults: Faults,
+    pub faults: EnabledFaults,
     /// A bitmask of the enabled clients.
     pub clients: u32,
     /// Whether topics use tiered storage, with an object store that occasionally fails.
@@ -70,7 +70,7 @@ pub struct Options {
     /// Whether a streams application runs against the cluster.
     pub streams: bool,
     /// The negative control: a safety measure to disable.
-    pub control: Option<Control>,
+    pub control: Option<InjectedBug>,
     /// A partition, such as `alpha-0`, whose replica states and logs are printed at the end.
     pub logs: Option<String>,
 }
@@ -84,12 +84,12 @@ impl Options {
 
     /// Returns the options for a single-node run.
     #[must_use]
-    pub fn new(seed: u64, steps: u64) -> Options {
-        let faults = Faults::random(&mut subsystem_rng(seed, RngSubsystem::Faults));
+    pub fn new(seed: u64, step_count: u64) -> Options {
+        let faults = EnabledFaults::random(&mut subsystem_rng(seed, RngSubsystem::Faults));
         let clients = client_mask(seed);
         Options {
             seed,
-            steps,
+            step_count,
             nodes: 1,
             broker_only_nodes: 0,
             controller_only_nodes: 0,
@@ -105,7 +105,7 @@ impl Options {
     /// Returns the options for a cluster run. Disables the faults that permanently damage a disk, which only
     /// single-node runs test.
     #[must_use]
-    pub fn cluster(seed: u64, steps: u64, nodes: usize) -> Options {
+    pub fn for_cluster(seed: u64, steps: u64, nodes: usize) -> Options {
         let clients = if seed % 8 == 3 { u32::MAX } else { client_mask(0) };
         let mut options = Options { nodes, clients, ..Options::new(seed, steps) };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
@@ -119,14 +119,14 @@ impl Options {
         let (broker_only_nodes, both, controller_only_nodes) =
             CLUSTER_LAYOUTS[(seed % CLUSTER_LAYOUTS.len() as u64) as usize];
         let nodes = broker_only_nodes + both + controller_only_nodes;
-        Options { broker_only_nodes, controller_only_nodes, ..Options::cluster(seed, steps, nodes) }
+        Options { broker_only_nodes, controller_only_nodes, ..Options::for_cluster(seed, steps, nodes) }
     }
 
     /// Returns the options for a run with tiered storage. Disables the faults that permanently damage a disk, which
     /// only runs without tiered storage test.
     #[must_use]
-    pub fn tiered(seed: u64, steps: u64, nodes: usize) -> Options {
-        let options = if nodes == 1 { Options::new(seed, steps) } else { Options::cluster(seed, steps, nodes) };
+    pub fn for_tiered_storage(seed: u64, steps: u64, nodes: usize) -> Options {
+        let options = if nodes == 1 { Options::new(seed, steps) } else { Options::for_cluster(seed, steps, nodes) };
         let mut options = Options { tiered_storage: true, ..options };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         // Replicas of tiered topics cannot be moved between log dirs.
@@ -136,17 +136,17 @@ impl Options {
 
     /// Returns the options for a run with a streams application instead of the simulated clients.
     #[must_use]
-    pub fn streams(seed: u64, steps: u64, nodes: usize) -> Options {
-        Options { streams: true, clients: 0, ..Options::cluster(seed, steps, nodes) }
+    pub fn for_streams_app(seed: u64, steps: u64, nodes: usize) -> Options {
+        Options { streams: true, clients: 0, ..Options::for_cluster(seed, steps, nodes) }
     }
 
     /// Returns the indexes of the machines that run a broker.
-    pub(crate) fn brokers(&self) -> Range<usize> {
+    pub(crate) fn broker_indexes(&self) -> Range<usize> {
         0..self.nodes - self.controller_only_nodes
     }
 
     /// Returns the indexes of the machines that run a controller.
-    pub(crate) fn controllers(&self) -> Range<usize> {
+    pub(crate) fn controller_indexes(&self) -> Range<usize> {
         self.broker_only_nodes..self.nodes
     }
 

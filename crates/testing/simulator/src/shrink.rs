@@ -1,19 +1,19 @@
 //! Minimizes a failing simulation run by removing steps, clients and faults, keeping each removal only if the run still
 //! fails.
 
-use crate::options::{Faults, Options};
+use crate::options::{EnabledFaults, Options};
 use crate::world::{RunOutcome, run};
 
 /// The maximum number of runs spent on shrinking.
-const MAX_RUNS: u32 = 60;
+const MAX_SHRINK_RUNS: u32 = 60;
 
 /// Returns the smallest failing run found, with its outcome. `options` must describe a failing run.
 #[must_use]
 pub fn shrink(options: &Options, outcome: RunOutcome) -> (Options, RunOutcome) {
-    let mut best = (Options { steps: outcome.steps.min(options.steps), ..options.clone() }, outcome);
+    let mut best = (Options { step_count: outcome.executed_steps.min(options.step_count), ..options.clone() }, outcome);
     let mut runs = 0;
     let mut attempt = |candidate: Options, best: &mut (Options, RunOutcome)| {
-        if runs == MAX_RUNS {
+        if runs == MAX_SHRINK_RUNS {
             return false;
         }
         runs += 1;
@@ -35,17 +35,17 @@ pub fn shrink(options: &Options, outcome: RunOutcome) -> (Options, RunOutcome) {
             attempt(Options { faults, ..best.0.clone() }, &mut best);
         }
     }
-    let mut steps_to_remove = best.0.steps / 2;
+    let mut steps_to_remove = best.0.step_count / 2;
     while steps_to_remove > 0 {
-        let steps = best.0.steps.saturating_sub(steps_to_remove);
-        if steps == 0 || !attempt(Options { steps, ..best.0.clone() }, &mut best) {
+        let step_count = best.0.step_count.saturating_sub(steps_to_remove);
+        if step_count == 0 || !attempt(Options { step_count, ..best.0.clone() }, &mut best) {
             steps_to_remove /= 2;
         }
     }
     best
 }
 
-const FAULT_DISABLERS: [fn(&mut Faults); 7] = [
+const FAULT_DISABLERS: [fn(&mut EnabledFaults); 7] = [
     |faults| faults.missing_log_dirs = false,
     |faults| faults.bit_flips = false,
     |faults| faults.disk_errors = false,

@@ -7,14 +7,14 @@ use std::fmt::Write;
 const MAX_RECENT_EVENTS: usize = 200;
 
 /// An event: its step, name and arguments.
-type Event = (u64, &'static str, [i64; 4]);
+type TraceEvent = (u64, &'static str, [i64; 4]);
 
 /// The trace of a run.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
     step: u64,
-    recent_events: VecDeque<Event>,
+    recent_events: VecDeque<TraceEvent>,
 }
 
 impl Trace {

@@ -14,15 +14,15 @@ mod tiered_storage;
 use crate::application::Application;
 use crate::client_connections::ClientConnections;
 use crate::clients::{
-    Admin, Client, Consumer, LEDGER_CLIENTS, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
+    Admin, Client, Consumer, LEDGER_CLIENT_INDEXES, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
     SimReplicaMover, SimShareConsumer, SimTxnProducer,
 };
 use crate::clock::SimClock;
 use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::machine::peers::{SimNetwork, StandaloneNetwork};
-use crate::model::{EventCounts, Key, Model};
-use crate::negative_controls::Control;
+use crate::model::{EventCounts, Model, PartitionKey};
+use crate::negative_controls::InjectedBug;
 use crate::options::{Options, REPLICA_MOVER_CLIENT, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
 use crate::trace::Trace;
 use observations::{NodeObservation, NodeObservations};
@@ -50,7 +50,7 @@ pub struct RunOutcome {
     /// The seed of the run.
     pub seed: u64,
     /// The number of steps executed.
-    pub steps: u64,
+    pub executed_steps: u64,
     /// The hash of all events.
     pub hash: u64,
     /// The violated invariant, if any.
@@ -84,9 +84,9 @@ struct World {
     /// The connections of each client.
     connections: Vec<ClientConnections>,
     /// The latest leader epoch and leader of each partition that each client has seen.
-    known_leaders: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
+    known_leaders: BTreeMap<(usize, PartitionKey), (LeaderEpoch, NodeId)>,
     /// The machine that each metadata-changing client contacted last.
-    last_contacted: BTreeMap<usize, usize>,
+    last_contacted_machines: BTreeMap<usize, usize>,
     /// Connections that a client has closed but whose requests may still arrive, each with the index of its destination
     /// node.
     abandoned_connections: Vec<(usize, SimConnection)>,
@@ -113,7 +113,7 @@ pub fn run(options: &Options) -> RunOutcome {
             let violation = Some(format!("failed to create the simulated world: {reason}"));
             return RunOutcome {
                 seed: options.seed,
-                steps: 0,
+                executed_steps: 0,
                 hash: 0,
                 violation,
                 trace: String::new(),
@@ -131,11 +131,11 @@ pub fn run(options: &Options) -> RunOutcome {
             message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
         world.model.force_violation(format!("the node violated an internal invariant: {message}"));
     }
-    world.model.counts.reappended_partitions =
+    world.model.counts.partitions_with_reappends =
         world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
     let outcome = RunOutcome {
         seed: options.seed,
-        steps: world.trace.step_count(),
+        executed_steps: world.trace.step_count(),
         hash: world.trace.hash(),
         violation: world.model.first_violation().map(str::to_owned),
         trace: world.trace.format_recent(),
@@ -150,7 +150,7 @@ pub fn run(options: &Options) -> RunOutcome {
     outcome
 }
 
-fn clients(options: &Options) -> Vec<Box<dyn Client>> {
+fn create_clients(options: &Options) -> Vec<Box<dyn Client>> {
     let rng = |number: usize| instance_rng(options.seed, RngSubsystem::Client, number as u64);
     let mut all: Vec<Box<dyn Client>> = vec![Box::new(Admin::new(rng(0)))];
     for number in 1..4 {
@@ -163,12 +163,12 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(Member::new(number, rng(number))));
     }
     all.push(Box::new(SimOffsetCommitter::new(8, rng(8))));
-    let [first, second, reader] = LEDGER_CLIENTS;
+    let [first, second, reader] = LEDGER_CLIENT_INDEXES;
     for number in [first, second] {
         all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
     all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
-    all.push(Box::new(SimReplicaMover::new(options.brokers().len(), rng(REPLICA_MOVER_CLIENT))));
+    all.push(Box::new(SimReplicaMover::new(options.broker_indexes().len(), rng(REPLICA_MOVER_CLIENT))));
     for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
@@ -181,7 +181,7 @@ impl World {
         let peer_network = SimNetwork::new(options.control);
         let store = options.tiered_storage.then(|| {
             let store = FaultyMemStore::new(subsystem_rng(options.seed, RngSubsystem::Store).next_u64());
-            store.set_faults(Control::store_faults(options.control));
+            store.set_faults(InjectedBug::store_faults(options.control));
             store
         });
         let machines = (0..options.nodes).map(|at| {
@@ -197,7 +197,7 @@ impl World {
             Machine::new(options, at, Arc::new(clock.with_own_skew()), connections, store.clone().map(outside))
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
-        let clients = clients(options);
+        let clients = create_clients(options);
         Ok(World {
             connections: clients.iter().map(|_| ClientConnections::default()).collect(),
             clients,
@@ -214,7 +214,7 @@ impl World {
             time: subsystem_rng(options.seed, RngSubsystem::Clock),
             network: subsystem_rng(options.seed, RngSubsystem::Network),
             known_leaders: BTreeMap::new(),
-            last_contacted: BTreeMap::new(),
+            last_contacted_machines: BTreeMap::new(),
             abandoned_connections: Vec::new(),
             drops_client_frames: false,
             is_final_phase: false,
@@ -224,13 +224,13 @@ impl World {
     }
 
     async fn run(&mut self) {
-        (0..self.machines.len()).for_each(|at| self.start(at));
+        (0..self.machines.len()).for_each(|at| self.start_node(at));
         self.create_static_topics().await;
-        while self.trace.step_count() < self.options.steps && !self.is_finished() {
+        while self.trace.step_count() < self.options.step_count && !self.is_finished() {
             self.step().await;
         }
         if !self.is_finished() {
-            self.end().await;
+            self.run_final_phase().await;
         }
     }
 
@@ -270,7 +270,7 @@ impl World {
         if !self.is_final_phase && self.scheduler_rng.below(steps_per_fault) == 0 {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
-            self.execute(action).await;
+            self.execute_action(action).await;
         }
         self.poll_peer_network();
         self.check_invariants();
@@ -302,7 +302,7 @@ impl World {
                 self.inject_power_loss(at, left);
             }
         }
-        let is_due = self.observations.renew(&self.machines);
+        let is_due = self.observations.refresh(&self.machines);
         (0..self.machines.len()).for_each(|at| self.check_node(at, is_due));
         if self.is_cluster() && is_due {
             self.model.check_acked_durability();
@@ -313,28 +313,38 @@ impl World {
     fn check_node(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
         let Some((node, observation)) = machine.node.as_ref().zip(self.observations.for_machine(at)) else { return };
-        let NodeObservation { views, quorum, snapshot_end, .. } = observation;
+        let NodeObservation { partition_views, quorum, snapshot_end, .. } = observation;
         if let Some(named) = &self.options.logs {
-            self.replica_changes.record_changes(named, self.trace.step_count(), at, views);
+            self.replica_changes.record_changes(named, self.trace.step_count(), at, partition_views);
         }
         match self.machines.len() {
-            1 => self.model.check_node_state(views),
+            1 => self.model.check_node_state(partition_views),
             _ if !is_due => {}
             _ => {
-                self.model.check_replicas(at, views, quorum);
-                self.model.check_committed(types::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
-                self.model.check_leader_candidate(at, node, views, machine.was_wiped.then_some(machine.directory));
+                self.model.check_replicas(at, partition_views, quorum);
+                self.model.check_committed(
+                    types::NodeId(at as i32 + 1),
+                    partition_views,
+                    quorum.clone(),
+                    *snapshot_end,
+                );
+                self.model.check_leader_candidate(
+                    at,
+                    node,
+                    partition_views,
+                    machine.was_wiped.then_some(machine.directory),
+                );
                 self.model.scenarios.observe_metadata(at, node.metadata());
             }
         }
-        let is_offline = views.iter().any(|view| view.is_offline);
+        let is_offline = partition_views.iter().any(|view| view.is_offline);
         if is_offline {
             self.model.counts.offline = 1;
         }
         if let Some(reason) = node.halt_reason() {
             self.model.force_violation(format!("node {} halted: {reason}", at + 1));
         }
-        let failed = node.failed();
+        let failed = node.failure_reason();
         if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {
             self.model
                 .record_violation(format!("a log dir is offline although no disk fault was injected: {failed:?}"));

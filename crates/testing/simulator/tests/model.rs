@@ -14,15 +14,15 @@ mod history;
 mod log;
 
 use clock_jumps::ClockJumps;
-use committed::Committed;
-use groups::Groups;
-use history::{HistoryRecorder, Source};
+use committed::CommittedRecords;
+use groups::ConsumerGroupsModel;
+use history::{HistoryRecorder, RecordSource};
 use log::LogModel;
 use raft_runtime::{ReplicaStatus, Status};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A topic ID and partition index, as in the model.
-type Key = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
 
 const SNAPSHOT_END: Offset = Offset(20);
 
@@ -46,10 +46,10 @@ fn max_forward_jump_includes_clock_skew_between_nodes() {
 fn history_check_detects_lost_duplicated_and_reordered_records() {
     let check = |records: &[(i64, u64)]| {
         let mut transcript = HistoryRecorder::default();
-        [7, 8, 9].into_iter().for_each(|value| transcript.write(value, Source::Producer(0, 1)));
-        transcript.write(6, Source::Record(6));
+        [7, 8, 9].into_iter().for_each(|value| transcript.on_record_sent(value, RecordSource::Producer(0, 1)));
+        transcript.on_record_sent(6, RecordSource::Record(6));
         transcript.record_ack(0, 7);
-        transcript.read(transcript.now(), 1, &[(0, 7)]);
+        transcript.on_records_read(transcript.now(), 1, &[(0, 7)]);
         transcript.check_history(0, records)
     };
     assert_eq!(check(&[(0, 7), (1, 6), (2, 8)]), Ok(1));
@@ -63,7 +63,7 @@ fn history_check_detects_lost_duplicated_and_reordered_records() {
 fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
     for (full_truncation_offset, is_excused) in [(0, false), (23, false), (24, true)] {
         let mut log = LogModel::new(false, true);
-        log.write(7, (1, 0), 0, true);
+        log.on_record_sent(7, (1, 0), 0, true);
         assert_eq!(log.on_acked_all(23, &[7]), Ok(()));
         log.full_truncation_offset = full_truncation_offset;
         assert_eq!((log.on_acked_all(71, &[7]).is_ok(), log.has_reappended), (is_excused, is_excused));
@@ -72,20 +72,20 @@ fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
 
 #[test]
 fn committed_records_with_conflicting_leader_epochs_are_detected() {
-    let mut committed = Committed::default();
+    let mut committed = CommittedRecords::default();
     let observations = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
     let found = observations.map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
     assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
 }
 
 /// Returns the status of a three-voter quorum whose leader's ID equals the epoch.
-fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
+fn quorum_status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
     let voter = |node| ReplicaStatus {
         node: NodeId(node),
         directory_id: Uuid::ZERO,
         log_end_offset: Offset::ZERO,
-        last_fetch: Timestamp::NONE,
-        last_caught_up: Timestamp::NONE,
+        last_fetch_at: Timestamp::NONE,
+        last_caught_up_at: Timestamp::NONE,
         address: None,
     };
     Status {
@@ -104,16 +104,16 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
 #[test]
 fn quorum_check_detects_each_kind_of_safety_violation() {
     for (node, next, violation) in [
-        (1, status(0, 5, 9), "regressed"),
-        (1, status(1, 4, 9), "regressed"),
-        (1, status(1, 6, 9), "committed 6"),
-        (3, status(3, 0, 4), "ends at 4"),
-        (2, Status { log_start: Offset(21), ..status(1, 21, 21) }, "snapshots end at 20"),
-        (1, Status { log_start: Offset(20), ..status(1, 20, 20) }, "has loaded a snapshot"),
+        (1, quorum_status(0, 5, 9), "regressed"),
+        (1, quorum_status(1, 4, 9), "regressed"),
+        (1, quorum_status(1, 6, 9), "committed 6"),
+        (3, quorum_status(3, 0, 4), "ends at 4"),
+        (2, Status { log_start: Offset(21), ..quorum_status(1, 21, 21) }, "snapshots end at 20"),
+        (1, Status { log_start: Offset(20), ..quorum_status(1, 20, 20) }, "has loaded a snapshot"),
     ] {
-        let mut committed = Committed::default();
-        assert_eq!(committed.check_quorum(NodeId(2), status(1, 0, 5), SNAPSHOT_END), Ok(false));
-        assert_eq!(committed.check_quorum(NodeId(1), status(1, 5, 9), SNAPSHOT_END), Ok(false));
+        let mut committed = CommittedRecords::default();
+        assert_eq!(committed.check_quorum(NodeId(2), quorum_status(1, 0, 5), SNAPSHOT_END), Ok(false));
+        assert_eq!(committed.check_quorum(NodeId(1), quorum_status(1, 5, 9), SNAPSHOT_END), Ok(false));
         let found = committed.check_quorum(NodeId(node), next, SNAPSHOT_END);
         assert!(found.as_ref().is_err_and(|message| message.contains(violation)), "{found:?}");
     }
@@ -121,23 +121,26 @@ fn quorum_check_detects_each_kind_of_safety_violation() {
 
 #[test]
 fn quorum_check_accepts_truncation_and_lower_high_watermark_after_restart() {
-    let mut committed = Committed::default();
-    assert_eq!(committed.check_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
-    assert_eq!(committed.check_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
+    let mut committed = CommittedRecords::default();
+    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(1, 5, 9), SNAPSHOT_END), Ok(false));
+    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(2, 5, 7), SNAPSHOT_END), Ok(true));
     committed.on_node_exit(NodeId(3));
-    assert_eq!(committed.check_quorum(NodeId(3), status(2, 0, 6), SNAPSHOT_END), Ok(false));
+    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(2, 0, 6), SNAPSHOT_END), Ok(false));
 }
 
 #[test]
 fn group_model_detects_invalid_committed_offsets_and_double_assignment() {
-    let mut groups = Groups::default();
+    let mut groups = ConsumerGroupsModel::default();
     let (accepted, tag) = groups.on_commit_sent("crew", "alpha", 0, 7, 1);
     let (rejected, rejected_tag) = groups.on_commit_sent("crew", "alpha", 0, 9, 2);
     groups.on_commit_acked(&accepted, 3);
     groups.on_commit_rejected(&rejected);
     assert_eq!([6, 7].map(|log_end| groups.check_against_log_end("alpha", 0, log_end).is_ok()), [false, true]);
     let reads = [(7, &*tag), (9, &*rejected_tag), (-1, "")];
-    assert_eq!(reads.map(|found| groups.read("crew", "alpha", 0, found, 4).is_ok()), [true, false, false]);
+    assert_eq!(
+        reads.map(|found| groups.check_fetched_offset("crew", "alpha", 0, found, 4).is_ok()),
+        [true, false, false]
+    );
     assert_eq!(
         ["a", "a", "b"].map(|member| groups.record_assignment("crew", 1, 0, member).is_ok()),
         [true, true, false]

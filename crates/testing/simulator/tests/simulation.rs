@@ -2,7 +2,7 @@
 //! measure.
 
 use thalweg_simulator::{
-    ALL_SCENARIOS, CLUSTER_CONTROLS, Control, EventCounts, Options, RiskyScenario, SINGLE_NODE_CONTROLS,
+    ALL_SCENARIOS, CLUSTER_CONTROLS, EventCounts, InjectedBug, Options, RiskyScenario, SINGLE_NODE_CONTROLS,
     STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS, find_detecting_seed, run,
 };
 
@@ -23,7 +23,7 @@ const TIERED_SEEDS: u64 = 6;
 const STREAMS_SEEDS: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
 
-fn check(seeds: std::ops::Range<u64>) -> EventCounts {
+fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
     let mut seen = EventCounts::default();
     for seed in seeds {
         let outcome = run(&Options::new(seed, STEPS));
@@ -39,14 +39,18 @@ fn check(seeds: std::ops::Range<u64>) -> EventCounts {
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..12 {
         let (first, second) = (run(&Options::new(seed, STEPS)), run(&Options::new(seed, STEPS)));
-        assert_eq!((first.hash, first.steps, &first.trace), (second.hash, second.steps, &second.trace), "seed {seed}");
+        assert_eq!(
+            (first.hash, first.executed_steps, &first.trace),
+            (second.hash, second.executed_steps, &second.trace),
+            "seed {seed}"
+        );
         assert_ne!(first.hash, run(&Options::new(seed + 1_000, STEPS)).hash);
     }
 }
 
 #[test]
 fn invariants_hold_for_first_hundred_seeds() {
-    let seen = check(0..100);
+    let seen = assert_seeds_pass(0..100);
     // Check coverage: a simulation in which nothing happens finds no bugs.
     assert!(seen.acked_batches > 5_000 && seen.deduplicated_batches > 1_000 && seen.read > 20_000, "{seen:?}");
     assert!(
@@ -61,14 +65,14 @@ fn invariants_hold_for_first_hundred_seeds() {
 
 #[test]
 fn invariants_hold_for_second_hundred_seeds() {
-    check(100..200);
+    assert_seeds_pass(100..200);
 }
 
 #[test]
 fn invariants_hold_with_three_nodes() {
     let mut seen = EventCounts::default();
     for seed in 0..CLUSTER_SEEDS {
-        let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, 3));
+        let outcome = run(&Options::for_cluster(seed, CLUSTER_STEPS, 3));
         if let Some(violation) = outcome.violation {
             panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --nodes 3 --seed {seed}", outcome.trace);
         }
@@ -96,7 +100,7 @@ fn invariants_hold_with_four_and_five_nodes() {
     for (nodes, seeds) in [(4, [0, 2]), (5, [1, 5])] {
         let mut seen = EventCounts::default();
         for seed in seeds {
-            let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, nodes));
+            let outcome = run(&Options::for_cluster(seed, CLUSTER_STEPS, nodes));
             assert_eq!(
                 outcome.violation, None,
                 "{}\nreplay: cargo xtask sim --nodes {nodes} --seed {seed}",
@@ -127,7 +131,7 @@ fn invariants_hold_with_separate_process_roles() {
 #[test]
 fn three_node_regression_seeds_pass() {
     for seed in [4_085, 8_526] {
-        let outcome = run(&Options::cluster(seed, STEPS, 3));
+        let outcome = run(&Options::for_cluster(seed, STEPS, 3));
         assert_eq!(outcome.violation, None, "{}\nseed {seed}", outcome.trace);
     }
 }
@@ -166,7 +170,8 @@ fn simulator_detects_each_injected_single_node_bug() {
 /// Negative controls that are left out of the cluster test because detecting them takes tens or hundreds of seeds, and
 /// the exact number shifts with any broker change. To run them, use
 /// `cargo xtask sim --nodes 3 --controls --seeds 3000`.
-const SLOW_CONTROLS: [Control; 3] = [Control::IsrJoinedTooEarly, Control::VoteNotPersisted, Control::WipedReplicaLeads];
+const SLOW_CONTROLS: [InjectedBug; 3] =
+    [InjectedBug::IsrJoinedTooEarly, InjectedBug::VoteNotPersisted, InjectedBug::WipedReplicaLeads];
 
 #[test]
 fn simulator_detects_each_injected_cluster_bug() {
@@ -182,7 +187,7 @@ fn simulator_detects_each_injected_cluster_bug() {
 fn invariants_hold_with_tiered_storage() {
     let mut seen = EventCounts::default();
     for seed in 0..TIERED_SEEDS {
-        let outcome = run(&Options::tiered(seed, STEPS, 1));
+        let outcome = run(&Options::for_tiered_storage(seed, STEPS, 1));
         if let Some(violation) = outcome.violation {
             panic!(
                 "{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --tiered-storage --seed {seed}",
@@ -206,7 +211,7 @@ fn object_store_that_loses_acknowledged_objects_is_detected() {
 fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
     let mut seen = EventCounts::default();
     for seed in 0..STREAMS_SEEDS {
-        let outcome = run(&Options::streams(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
+        let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
         seen.add(&outcome.counts);
     }
@@ -219,7 +224,7 @@ fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
 #[test]
 fn late_responses_of_a_former_leader_are_not_counted_twice() {
     for seed in [38, 146] {
-        let outcome = run(&Options::streams(seed, STREAMS_STEPS, 3));
+        let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, 3));
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
         assert!(outcome.counts.late_responses > 0, "seed {seed}: {:?}", outcome.counts);
     }
@@ -228,8 +233,8 @@ fn late_responses_of_a_former_leader_are_not_counted_twice() {
 #[test]
 fn streams_application_run_is_deterministic() {
     for seed in 0..2 {
-        let [first, second] = [seed; 2].map(|seed| run(&Options::streams(seed, STREAMS_STEPS, 1)));
-        assert_eq!((first.hash, first.steps), (second.hash, second.steps), "seed {seed}");
+        let [first, second] = [seed; 2].map(|seed| run(&Options::for_streams_app(seed, STREAMS_STEPS, 1)));
+        assert_eq!((first.hash, first.executed_steps), (second.hash, second.executed_steps), "seed {seed}");
     }
 }
 

@@ -34,11 +34,11 @@ pub(super) fn expect_tool_failure(
     ensure_contains(&output, words)
 }
 
-pub(super) fn topics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+pub(super) fn topics_tool(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.launch_config()?.start(context)?;
     let at = node.address.as_str();
     let tool = "TopicCommand";
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         run_admin_tool(
             java,
             at,
@@ -100,8 +100,8 @@ pub(super) fn topics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     node.stop()
 }
 
-pub(super) fn configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+pub(super) fn configs_tool(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.launch_config()?;
     let node = plan.start(context)?;
     let at = node.address.clone();
     let tool = "ConfigCommand";
@@ -109,7 +109,7 @@ pub(super) fn configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let alter = |java: &mut Java, at: &str, args: &[&str]| {
         run_admin_tool(java, at, tool, &[&topic[..], &["--alter"], args].concat())
     };
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         run_admin_tool(java, &at, "TopicCommand", &["--create", "--topic", "rides"])?;
         alter(java, &at, &["--add-config", "retention.ms=3600000,cleanup.policy=[compact,delete]"])?;
         let described = run_admin_tool(java, &at, tool, &[&topic[..], &["--describe"]].concat())?;
@@ -157,22 +157,22 @@ pub(super) fn configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     })?;
     node.stop()?;
     let node = plan.start(context)?;
-    let described =
-        context.java(|java| run_admin_tool(java, &node.address, tool, &[&topic[..], &["--describe"]].concat()))?;
+    let described = context
+        .with_shared_jvm(|java| run_admin_tool(java, &node.address, tool, &[&topic[..], &["--describe"]].concat()))?;
     ensure_contains(&described, &["cleanup.policy=compact,delete"]).context("after a restart")?;
     node.stop()
 }
 
-pub(super) fn offsets(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+pub(super) fn offset_tools(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.launch_config()?;
     let node = plan.start(context)?;
     let at = node.address.clone();
     let offsets_file = context.path("cut.json");
     let json = r#"{"partitions": [{"topic": "t", "partition": 0, "offset": 250}, {"topic": "t", "partition": 1, "offset": -1}], "version": 1}"#;
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         run_admin_tool(java, &at, "TopicCommand", &["--create", "--topic", "t", "--partitions", "2"])?;
-        java.peer(&["produce-rich", &at, "t", "2", "1000", "gzip"])?;
+        java.run_peer_command(&["produce-rich", &at, "t", "2", "1000", "gzip"])?;
         let shell = |java: &mut Java, time: &str| {
             run_admin_tool(java, &at, "GetOffsetShell", &["--topic", "t", "--time", time])
         };
@@ -193,19 +193,19 @@ pub(super) fn offsets(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     })?;
     node.stop()?;
     let node = plan.start(context)?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         let earliest = run_admin_tool(java, &node.address, "GetOffsetShell", &["--topic", "t", "--time", "earliest"])?;
         ensure_contains(&earliest, &["t:0:250", "t:1:500"]).context("after a restart")
     })?;
     node.stop()
 }
 
-pub(super) fn cluster(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+pub(super) fn cluster_tools(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.launch_config()?.start(context)?;
     let at = node.address.as_str();
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         run_admin_tool(java, at, "TopicCommand", &["--create", "--topic", "t", "--partitions", "2"])?;
-        java.peer(&["produce-rich", at, "t", "2", "1000", "none"])?;
+        java.run_peer_command(&["produce-rich", at, "t", "2", "1000", "none"])?;
         ensure_contains(
             &run_admin_tool(java, at, "LogDirsCommand", &["--describe"])?,
             &["\"logDirs\"", "\"t-1\"", "\"error\":null", "\"offsetLag\":0"],

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::java::{FAST_STARTUP_FLAGS, java};
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::java::{FAST_STARTUP_FLAGS, java_command};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, run, run_unchecked};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -43,11 +43,11 @@ struct SecureNodeSetup {
 }
 
 pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let clients = clients(context)?;
+    let clients = available_clients(context)?;
     let setup = SecureNodeSetup::new(context)?;
     let dir = setup.dir.display().to_string();
-    let plan = context.plan()?.with_config_file();
-    let (port, [controller, first, second, third]) = (plan.port, [(); 4].map(|()| context.port()));
+    let plan = context.launch_config()?.with_config_file();
+    let (port, [controller, first, second, third]) = (plan.port, [(); 4].map(|()| context.reserve_port()));
     let [mtls_address, sasl_address, tls_address] = [first, second, third].map(|port| format!("localhost:{port}"));
     let setup = SecureNodeSetup { mtls_address, sasl_address, tls_address, ..setup };
     let listeners = |host: &str| {
@@ -71,7 +71,7 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
     plan.format(context, &["--add-scram", &credential("256"), "--add-scram", &credential("512")])?;
     let node = plan.start(context)?;
     if node.kind == BrokerKind::Thalweg {
-        let mut command = Command::new(external_tools::thalweg()?);
+        let mut command = Command::new(external_tools::thalweg_binary()?);
         command.args(["config", "set", "--broker-loggers", "1", "root=trace", "-b", &node.address]);
         run(&mut command, CLIENT_DEADLINE)?;
     }
@@ -92,7 +92,7 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
 }
 
 /// Configures the node's certificate, and lets alice authenticate with a password or an identity provider's token.
-fn with_auth_configs(plan: Plan, dir: &str) -> Plan {
+fn with_auth_configs(plan: LaunchConfig, dir: &str) -> LaunchConfig {
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     let oauth = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
@@ -142,20 +142,20 @@ fn secrets_are_not_leaked(node: &Node, setup: &SecureNodeSetup, data: &Path) -> 
     Ok(())
 }
 
-fn clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
+fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
     let mut clients = Vec::new();
     let script = external_tools::manifests_dir().join("python_login.py").display().to_string();
     for (name, kind) in [("confluent-kafka", "confluent"), ("kafka-python", "pure")] {
-        let found = context.peer(name, external_tools::python())?;
+        let found = context.tool_or_skip(name, external_tools::python_with_clients())?;
         clients.extend(found.map(|binary| Client {
             name,
             binary,
             leading_args: vec![script.clone(), kind.to_owned()],
         }));
     }
-    let found = context.peer("franz-go", external_tools::go_binary("login"))?;
+    let found = context.tool_or_skip("franz-go", external_tools::go_binary("login"))?;
     clients.extend(found.map(|binary| Client { name: "franz-go", binary, leading_args: Vec::new() }));
-    let found = context.peer("kafkajs", external_tools::node_script("login.mjs"))?;
+    let found = context.tool_or_skip("kafkajs", external_tools::node_script("login.mjs"))?;
     let node = |script: PathBuf| (PathBuf::from("node"), vec![script.display().to_string()]);
     clients.extend(found.map(node).map(|(binary, leading_args)| Client { name: "kafkajs", binary, leading_args }));
     Ok(clients)
@@ -211,7 +211,7 @@ impl SecureNodeSetup {
         let (dir, forged_cert_dir) = (context.path("security"), context.path("forged"));
         for dir in [&dir, &forged_cert_dir] {
             for words in [&["init", "--host", "localhost"][..], &["user", "alice"]] {
-                let mut command = Command::new(external_tools::thalweg()?);
+                let mut command = Command::new(external_tools::thalweg_binary()?);
                 run(command.arg("security").args(words).arg("--dir").arg(dir), CLIENT_DEADLINE)?;
             }
         }
@@ -251,7 +251,7 @@ pub(super) fn create_key_and_token(path: &Path) -> Result<String, TestError> {
 /// Tests kcat with a certificate and with a password. SCRAM is not tested, because Debian's kcat uses an older
 /// librdkafka whose SCRAM messages neither Kafka 4 nor Thalweg accepts.
 fn check_kcat(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> Result<(), TestError> {
-    let Some(binary) = context.peer("kcat", external_tools::kcat())? else { return Ok(()) };
+    let Some(binary) = context.tool_or_skip("kcat", external_tools::kcat_binary())? else { return Ok(()) };
     let file = |name: &str| setup.dir.join(name).display().to_string();
     let list = |address: &str, settings: &[(&str, &str)]| {
         let mut command = Command::new(&binary);
@@ -292,7 +292,7 @@ fn check_java_bearer_token(setup: &SecureNodeSetup) -> Result<(), TestError> {
         setup.dir.join("ca.pem").display()
     );
     std::fs::write(&config, text).context(config.display())?;
-    let mut command = java(&external_tools::kafka_jars()?, None, FAST_STARTUP_FLAGS);
+    let mut command = java_command(&external_tools::kafka_jars()?, None, FAST_STARTUP_FLAGS);
     command.arg(format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}"));
     command.args(["org.apache.kafka.tools.TopicCommand", "--bootstrap-server", &setup.sasl_address, "--list"]);
     let output = run(command.arg("--command-config").arg(&config), CLIENT_DEADLINE)?;
@@ -301,7 +301,7 @@ fn check_java_bearer_token(setup: &SecureNodeSetup) -> Result<(), TestError> {
 
 /// Tests Kafka's own tools with the configuration that `thalweg security` writes, and with SCRAM.
 fn check_java_tools(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> Result<(), TestError> {
-    if context.peer("java-tools", external_tools::kafka_jars())?.is_none() {
+    if context.tool_or_skip("java-tools", external_tools::kafka_jars())?.is_none() {
         return Ok(());
     }
     check_java_bearer_token(setup)?;
@@ -325,17 +325,17 @@ fn check_java_tools(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> R
         [(&setup.mtls_address, &client_config), (&setup.sasl_address, &plain), (&setup.sasl_address, &scram)]
     {
         let args = ["--bootstrap-server", address, "--command-config", config, "--describe", "--topic", "logins"];
-        let output = context.java(|java| java.run_tool("org.apache.kafka.tools.TopicCommand", &args))?;
+        let output = context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.TopicCommand", &args))?;
         ensure(output.contains("logins"), || format!("with {config}: {output}"))?;
     }
-    acls(context, setup, &scram)?;
+    check_acls_tool(context, setup, &scram)?;
     delegation_tokens(context, setup, &scram)?;
     check_token_command(setup, &scram)?;
     let users = ["--bootstrap-server", &setup.sasl_address, "--command-config", &scram, "--entity-type", "users"];
     let name = ["--entity-name", "alice"];
     let run_tool = |further: &[&str]| {
         let args = [&users[..], &name, further].concat();
-        context.java(|java| java.run_tool("org.apache.kafka.tools.ConfigCommand", &args))
+        context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.ConfigCommand", &args))
     };
     let described = run_tool(&["--describe"])?;
     ensure(described.contains("SCRAM-SHA-256=iterations=4096"), || described.clone())?;
@@ -345,10 +345,10 @@ fn check_java_tools(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> R
 }
 
 /// Adds, lists and removes an ACL with `kafka-acls`.
-fn acls(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, config: &str) -> Result<(), TestError> {
+fn check_acls_tool(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, config: &str) -> Result<(), TestError> {
     let run_tool = |further: &[&str]| {
         let args = [&["--bootstrap-server", &setup.sasl_address, "--command-config", config], further].concat();
-        context.java(|java| java.run_tool("org.apache.kafka.tools.AclCommand", &args))
+        context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.AclCommand", &args))
     };
     let right = ["--allow-principal", "User:bob", "--operation", "Read", "--topic", "logins"];
     let expected_acl = "principal=User:bob, host=*, operation=READ, permissionType=ALLOW";
@@ -364,7 +364,7 @@ fn acls(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, config: &str) ->
 fn delegation_tokens(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, config: &str) -> Result<(), TestError> {
     let run_tool = |further: &[&str]| {
         let args = [&["--bootstrap-server", &setup.sasl_address, "--command-config", config], further].concat();
-        context.java(|java| java.run_tool("org.apache.kafka.tools.DelegationTokenCommand", &args))
+        context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.DelegationTokenCommand", &args))
     };
     let created = run_tool(&["--create", "--max-life-time-period", "-1", "--renewer-principal", "User:bob"])?;
     // The table row has the token ID, HMAC, owner, requester, renewers and times.
@@ -382,7 +382,7 @@ fn delegation_tokens(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, con
     std::fs::write(&path, text).context(path.display())?;
     let by_token = path.display().to_string();
     let args = ["--bootstrap-server", &setup.sasl_address, "--command-config", &by_token, "--list"];
-    let output = context.java(|java| java.run_tool("org.apache.kafka.tools.TopicCommand", &args))?;
+    let output = context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.TopicCommand", &args))?;
     ensure(output.contains("logins"), || format!("with a token: {output}"))?;
     let renewed = run_tool(&["--renew", "--renew-time-period", "-1", "--hmac", &hmac])?;
     ensure(renewed.contains("renew"), || renewed.clone())?;
@@ -396,7 +396,7 @@ fn delegation_tokens(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, con
 /// Tests `thalweg token`, whose output can be used directly in a client configuration.
 fn check_token_command(setup: &SecureNodeSetup, config: &str) -> Result<(), TestError> {
     let run_tool = |words: &[&str], config: &str| {
-        let mut command = Command::new(external_tools::thalweg()?);
+        let mut command = Command::new(external_tools::thalweg_binary()?);
         run_unchecked(
             command.args(words).args(["-b", &setup.sasl_address, "--command-config", config]),
             CLIENT_DEADLINE,

@@ -14,11 +14,11 @@ const TEXT_MIB: u64 = 64;
 const DEADLINE: Duration = Duration::from_secs(600);
 
 pub(super) fn kcat_round_trips_large_text(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let kcat = external_tools::kcat()?;
+    let kcat = external_tools::kcat_binary()?;
     let mib = std::env::var("THALWEG_CONFORMANCE_TEXT_MIB").ok().and_then(|mib| mib.parse().ok()).unwrap_or(TEXT_MIB);
     let (sent, back) = (context.path("sent.txt"), context.path("back.txt"));
     let lines = sample_text::write(&sent, mib << 20)?;
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     let started = now();
     let mut produce = Command::new(&kcat);
     produce.args([

@@ -3,12 +3,12 @@
 use super::commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run_unchecked};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 
-const RECORDS: usize = 600;
+const RECORD_COUNT: usize = 600;
 const SETTINGS: [(&str, &str); 2] = [
     // Disable lag history. Its topic would have a replica on every node, which would make it impossible to drain any
     // node.
@@ -21,7 +21,7 @@ const SETTINGS: [(&str, &str); 2] = [
 pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plans = format_nodes(context)?;
     let [first, second, third] = [plans[0].launch(context)?, plans[1].launch(context)?, plans[2].launch(context)?];
-    let ready = |(plan, running): (&Plan, &ChildProcess)| {
+    let ready = |(plan, running): (&LaunchConfig, &ChildProcess)| {
         Ok(Cli { binary: thalweg_binary(context)?, address: plan.await_ready(running)? })
     };
     let all: Vec<Cli> = plans.iter().zip([&first, &second, &third]).map(ready).collect::<Result<_, TestError>>()?;
@@ -30,7 +30,7 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     let pair = create_filled_topic(context, &all, "pair", "2:3")?;
     check_replica_moves(&all).context("moves")?;
     create_filled_topic(context, &all, "stuck", "1:2")?;
-    cli.stdout(&["cluster", "move", "pair", "--to", "2,3", "--execute"])?;
+    cli.run_for_stdout(&["cluster", "move", "pair", "--to", "2,3", "--execute"])?;
     await_replicas(&all, "pair", |replicas| replicas == [[2, 3]])?;
 
     stop_node(third)?;
@@ -48,11 +48,12 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     [first, second, third].into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<Plan>, TestError> {
-    let plan = |id: i32| Ok(context.plan_for(BrokerKind::Thalweg)?.with_config("broker.rack", &format!("rack{id}")));
-    let plans = Plan::static_cluster((1..=3).map(plan).collect::<Result<_, TestError>>()?);
-    let set = |plan: Plan| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
-    let plans: Vec<Plan> = plans.into_iter().map(set).collect();
+fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<LaunchConfig>, TestError> {
+    let plan =
+        |id: i32| Ok(context.launch_config_for(BrokerKind::Thalweg)?.with_config("broker.rack", &format!("rack{id}")));
+    let plans = LaunchConfig::static_cluster((1..=3).map(plan).collect::<Result<_, TestError>>()?);
+    let set = |plan: LaunchConfig| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
+    let plans: Vec<LaunchConfig> = plans.into_iter().map(set).collect();
     plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
     Ok(plans)
 }
@@ -69,9 +70,9 @@ fn create_filled_topic(
     topic: &str,
     assignment: &str,
 ) -> Result<Vec<String>, TestError> {
-    all[0].stdout(&["topic", "create", topic, "--replica-assignment", assignment])?;
+    all[0].run_for_stdout(&["topic", "create", topic, "--replica-assignment", assignment])?;
     await_replicas(all, topic, |replicas| !replicas.is_empty())?;
-    let lines: Vec<String> = (0..RECORDS).map(|number| format!("{number:04}\tof {topic}")).collect();
+    let lines: Vec<String> = (0..RECORD_COUNT).map(|number| format!("{number:04}\tof {topic}")).collect();
     let file = context.path("lines.txt");
     std::fs::write(&file, lines.join("\n") + "\n").context(file.display())?;
     all[0].run_with_stdin(&["produce", topic, "--key-separator", "\\t"], &file)?;
@@ -79,7 +80,15 @@ fn create_filled_topic(
 }
 
 fn check_topic_contents(cli: &Cli, topic: &str, lines: &[String]) -> Result<(), TestError> {
-    let read = cli.stdout(&["consume", topic, "--from", "earliest", "--count", &RECORDS.to_string(), "--print-key"])?;
+    let read = cli.run_for_stdout(&[
+        "consume",
+        topic,
+        "--from",
+        "earliest",
+        "--count",
+        &RECORD_COUNT.to_string(),
+        "--print-key",
+    ])?;
     let mut read: Vec<&str> = read.lines().collect();
     read.sort_unstable();
     ensure(read == lines, || format!("{topic} has unexpected records: {read:?}"))
@@ -89,27 +98,28 @@ fn check_topic_contents(cli: &Cli, topic: &str, lines: &[String]) -> Result<(), 
 fn check_replica_moves(all: &[Cli]) -> Result<(), TestError> {
     let cli = &all[0];
     ensure_contains(
-        &cli.stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2"])?,
+        &cli.run_for_stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2"])?,
         &["TARGET REPLICAS", "copies"],
     )?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
     await_replicas(all, "rides", |replicas| replicas == [[1, 2]; 3])?;
-    cli.stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2", "--execute"])?;
+    cli.run_for_stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2", "--execute"])?;
     await_replicas(all, "rides", |replicas| replicas == [[3, 2], [1, 2], [1, 2]])?;
-    cli.stdout(&["cluster", "drain", "1", "--execute"])?;
+    cli.run_for_stdout(&["cluster", "drain", "1", "--execute"])?;
     await_replicas(all, "rides", |replicas| replicas == [[3, 2]; 3])?;
 
-    let plan = cli.stdout(&["cluster", "balance", "--execute", "--output", "json"])?;
+    let plan = cli.run_for_stdout(&["cluster", "balance", "--execute", "--output", "json"])?;
     let moves: Vec<Value> = plan.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    let assigned = moves.iter().filter(|one| ids(&one["to"]).contains(&1)).count();
+    let assigned = moves.iter().filter(|one| ids_from_json(&one["to"]).contains(&1)).count();
     ensure(assigned >= 2, || format!("node 1 does not get its share of eight replicas: {plan}"))?;
     for one in &moves {
         let (topic, partition) = (one["topic"].as_str().unwrap_or_default(), &one["partition"]);
-        let is_moved =
-            |replicas: &[Vec<i64>]| (0..).zip(replicas).any(|(at, now)| *partition == at && *now == ids(&one["to"]));
+        let is_moved = |replicas: &[Vec<i64>]| {
+            (0..).zip(replicas).any(|(at, now)| *partition == at && *now == ids_from_json(&one["to"]))
+        };
         await_replicas(all, topic, is_moved)?;
     }
-    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["no reassignments are needed"])
+    ensure_contains(&cli.run_for_stdout(&["cluster", "balance"])?, &["no reassignments are needed"])
 }
 
 fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
@@ -124,7 +134,7 @@ fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
     ensure(under_replicated_reason(&report, "stuck-0").is_none(), || {
         format!("a fully replicated partition is listed in {report}")
     })?;
-    let text = cli.stdout(&["cluster", "describe"])?;
+    let text = cli.run_for_stdout(&["cluster", "describe"])?;
     ensure_contains(&text, &["broker,controller", "rack3", "METADATA LAG", "active controller", "fenced", "pair-0"])?;
     let health = run_unchecked(&mut cli.command(&["cluster", "health"]), CLIENT_DEADLINE)?;
     ensure(health.status.code() == Some(1), || format!("`cluster health` exited with {}", health.status))?;
@@ -134,14 +144,14 @@ fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
 /// Cancels a reassignment to a stopped node, which would never complete.
 fn check_cancel_reassignment(running: &[Cli]) -> Result<(), TestError> {
     let cli = &running[0];
-    cli.stdout(&["cluster", "move", "stuck", "--to", "1,3", "--execute"])?;
+    cli.run_for_stdout(&["cluster", "move", "stuck", "--to", "1,3", "--execute"])?;
     let report = await_json(cli, &["cluster", "moves"], |report| report["topic"] == "stuck")?;
-    ensure(ids(&report["adding"]) == [3] && ids(&report["removing"]) == [2], || {
+    ensure(ids_from_json(&report["adding"]) == [3] && ids_from_json(&report["removing"]) == [2], || {
         format!("unexpected reassignment: {report}")
     })?;
-    ensure_contains(&cli.stdout(&["cluster", "moves", "--cancel"])?, &["canceled 1 reassignments"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "moves", "--cancel"])?, &["canceled 1 reassignments"])?;
     await_replicas(running, "stuck", |replicas| replicas == [[1, 2]])?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
+    ensure_contains(&cli.run_for_stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
 }
 
 /// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election. Expects that
@@ -152,7 +162,7 @@ fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> 
     };
     let can_be_elected = |report: &Value| has_reason(report, "has no leader") && report["nodes"][2]["fenced"] == false;
     await_json(cli, &["cluster", "describe"], can_be_elected)?;
-    cli.stdout(&["cluster", "elect", "--topic", "pair", "--unclean"])?;
+    cli.run_for_stdout(&["cluster", "elect", "--topic", "pair", "--unclean"])?;
     await_json(cli, &["cluster", "describe"], |report| has_reason(report, "is under-replicated: broker 2"))?;
     check_topic_contents(cli, "pair", lines)
 }
@@ -163,7 +173,7 @@ fn under_replicated_reason<'t>(report: &'t Value, partition: &str) -> Option<&'t
     listed.iter().find(|one| one["partition"] == partition)?["reason"].as_str()
 }
 
-fn ids(list: &Value) -> Vec<i64> {
+fn ids_from_json(list: &Value) -> Vec<i64> {
     list.as_array().into_iter().flatten().filter_map(Value::as_i64).collect()
 }
 
@@ -171,8 +181,9 @@ fn ids(list: &Value) -> Vec<i64> {
 fn await_replicas(nodes: &[Cli], topic: &str, predicate: impl Fn(&[Vec<i64>]) -> bool) -> Result<(), TestError> {
     let is_settled = |report: &Value| {
         let partitions = || report["partitions"].as_array().into_iter().flatten();
-        let replicas: Vec<Vec<i64>> = partitions().map(|one| ids(&one["replicas"])).collect();
-        predicate(&replicas) && partitions().all(|one| ids(&one["isr"]).len() == ids(&one["replicas"]).len())
+        let replicas: Vec<Vec<i64>> = partitions().map(|one| ids_from_json(&one["replicas"])).collect();
+        predicate(&replicas)
+            && partitions().all(|one| ids_from_json(&one["isr"]).len() == ids_from_json(&one["replicas"]).len())
     };
     nodes.iter().try_for_each(|cli| await_json(cli, &["topic", "describe", topic], is_settled).map(drop))
 }

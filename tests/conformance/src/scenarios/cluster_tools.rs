@@ -4,10 +4,10 @@ use super::admin::{ensure_contains, run_admin_tool};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 
-const QUORUM: &str = "MetadataQuorumCommand";
+const QUORUM_TOOL: &str = "MetadataQuorumCommand";
 const REASSIGN_TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 /// The feature levels of a freshly formatted Apache Kafka 4.4.0 with a dynamic quorum. `4.4-IV2` is level 33.
 const DEFAULT_FEATURE_LEVELS: [(&str, &str); 7] = [
@@ -21,10 +21,12 @@ const DEFAULT_FEATURE_LEVELS: [(&str, &str); 7] = [
 ];
 
 pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plans: Result<Vec<Plan>, TestError> = (0..3)
-        .map(|_| Ok(context.plan_for(BrokerKind::Thalweg)?.with_config("auto.leader.rebalance.enable", "false")))
+    let plans: Result<Vec<LaunchConfig>, TestError> = (0..3)
+        .map(|_| {
+            Ok(context.launch_config_for(BrokerKind::Thalweg)?.with_config("auto.leader.rebalance.enable", "false"))
+        })
         .collect();
-    let plans = Plan::dynamic_cluster(plans?);
+    let plans = LaunchConfig::dynamic_cluster(plans?);
     for (at, plan) in plans.iter().enumerate() {
         plan.format(context, &[if at == 0 { "--standalone" } else { "--no-initial-controllers" }])?;
     }
@@ -33,7 +35,7 @@ pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Resul
     let addresses: Result<Vec<String>, TestError> =
         plans.iter().zip(&running).map(|(plan, running)| plan.await_ready(running)).collect();
     let all = addresses?.join(",");
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         controllers_join(java, &all, &plans[1..])?;
         check_feature_downgrade_upgrade(java, &all)?;
         check_bootstrap_controller(java, &plans)?;
@@ -41,9 +43,9 @@ pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Resul
         check_cancel_throttled_move(context, java, &all)
     })?;
     let others = plans[1..].iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect::<Vec<_>>().join(",");
-    context.java(|java| check_remove_controller(java, &others))?;
+    context.with_shared_jvm(|java| check_remove_controller(java, &others))?;
     running.remove(0).kill()?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         let unregister = ["unregister", "--bootstrap-server", &others, "--id", "1"];
         ensure_contains(&java.run_tool("ClusterTool", &unregister)?, &["Broker 1 is no longer registered."])
     })?;
@@ -52,13 +54,13 @@ pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Resul
 
 /// Adds controllers with `kafka-metadata-quorum add-controller`, which reads each controller's identity from its own
 /// files.
-fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), TestError> {
+fn controllers_join(java: &mut Java, at: &str, joining: &[LaunchConfig]) -> Result<(), TestError> {
     for plan in joining {
         let config = plan.config.display().to_string();
-        let added = run_admin_tool(java, at, QUORUM, &["--command-config", &config, "add-controller"])?;
+        let added = run_admin_tool(java, at, QUORUM_TOOL, &["--command-config", &config, "add-controller"])?;
         ensure_contains(&added, &["Added controller"])?;
     }
-    let described = run_admin_tool(java, at, QUORUM, &["describe", "--replication"])?;
+    let described = run_admin_tool(java, at, QUORUM_TOOL, &["describe", "--replication"])?;
     let roles = |role: &str| described.lines().filter(|line| line.contains(role)).count();
     ensure((roles("Leader"), roles("Follower"), roles("Observer")) == (1, 2, 0), || described.clone())?;
     let raised = run_admin_tool(java, at, "FeatureCommand", &["describe"])?;
@@ -69,12 +71,12 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), T
 }
 
 /// Checks that the tools can bootstrap from any controller, whether or not it is the active one (KIP-919).
-fn check_bootstrap_controller(java: &mut Java, plans: &[Plan]) -> Result<(), TestError> {
+fn check_bootstrap_controller(java: &mut Java, plans: &[LaunchConfig]) -> Result<(), TestError> {
     for plan in plans {
         let at = format!("127.0.0.1:{}", plan.controller_port);
         let at = ["--bootstrap-controller", &at];
         ensure_contains(
-            &java.run_tool(QUORUM, &[&at[..], &["describe", "--status"]].concat())?,
+            &java.run_tool(QUORUM_TOOL, &[&at[..], &["describe", "--status"]].concat())?,
             &["LeaderId:", "\"id\": 3"],
         )?;
         ensure_contains(&java.run_tool("FeatureCommand", &[&at[..], &["describe"]].concat())?, &["kraft.version"])?;
@@ -104,7 +106,7 @@ fn check_feature_downgrade_upgrade(java: &mut Java, all: &str) -> Result<(), Tes
 /// Tests `kafka-reassign-partitions`, `kafka-leader-election` and `kafka-log-dirs`.
 fn check_reassignment(context: &ScenarioContext<'_>, java: &mut Java, at: &str) -> Result<(), TestError> {
     run_admin_tool(java, at, "TopicCommand", &["--create", "--topic", "rides", "--replica-assignment", "1:2,2:1"])?;
-    java.peer(&["produce-rich", at, "rides", "2", "200", "none"])?;
+    java.run_peer_command(&["produce-rich", at, "rides", "2", "200", "none"])?;
     let moves = context.path("moves.json");
     let text = r#"{"version":1,"partitions":[{"topic":"rides","partition":0,"replicas":[3,2]},{"topic":"rides","partition":1,"replicas":[3,2]}]}"#;
     std::fs::write(&moves, text).context(moves.display())?;
@@ -159,12 +161,12 @@ fn check_cancel_throttled_move(context: &ScenarioContext<'_>, java: &mut Java, a
 
 /// Removes controller 1 with `kafka-metadata-quorum remove-controller`, sent to the other nodes.
 fn check_remove_controller(java: &mut Java, at: &str) -> Result<(), TestError> {
-    let described = run_admin_tool(java, at, QUORUM, &["describe", "--replication"])?;
+    let described = run_admin_tool(java, at, QUORUM_TOOL, &["describe", "--replication"])?;
     let line = described.lines().find(|line| line.starts_with("1\t") || line.starts_with("1 "));
     let Some(directory) = line.and_then(|line| line.split_whitespace().nth(1)) else { return fail(described) };
     let leaves = ["remove-controller", "--controller-id", "1", "--controller-directory-id", directory];
-    ensure_contains(&run_admin_tool(java, at, QUORUM, &leaves)?, &["Removed"])?;
-    let status = run_admin_tool(java, at, QUORUM, &["describe", "--status"])?;
+    ensure_contains(&run_admin_tool(java, at, QUORUM_TOOL, &leaves)?, &["Removed"])?;
+    let status = run_admin_tool(java, at, QUORUM_TOOL, &["describe", "--status"])?;
     let voters = status.lines().find(|line| line.starts_with("CurrentVoters:")).unwrap_or_default();
     ensure(!voters.contains("\"id\": 1,") && voters.contains("\"id\": 2"), || status.clone())
 }

@@ -7,32 +7,32 @@ use conformance::harness::ScenarioContext;
 use conformance::process::tail;
 
 /// The number of lines, enough for a few batches.
-const LINES: usize = 1_500;
+const LINE_COUNT: usize = 1_500;
 
-pub(super) fn uncompressed(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn uncompressed_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     check_all_client_pairs(context, "none")
 }
 
-pub(super) fn gzip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn gzip_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     check_all_client_pairs(context, "gzip")
 }
 
-pub(super) fn snappy(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn snappy_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     check_all_client_pairs(context, "snappy")
 }
 
-pub(super) fn lz4(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn lz4_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     check_all_client_pairs(context, "lz4")
 }
 
-pub(super) fn zstd(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn zstd_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     check_all_client_pairs(context, "zstd")
 }
 
 fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<(), TestError> {
-    let plan = context.plan()?;
+    let plan = context.launch_config()?;
     let node = plan.start(context)?;
-    let lines: Vec<String> = sample_text::corpus_lines()?.into_iter().step_by(7).take(LINES).collect();
+    let lines: Vec<String> = sample_text::corpus_lines()?.into_iter().step_by(7).take(LINE_COUNT).collect();
     let mut expected = lines.join("\n");
     expected.push('\n');
     let file = context.path("lines.txt");
@@ -42,7 +42,7 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
         // kcat's topic is auto-created; `kafka-topics` creates the others.
         let topic = format!("{codec}-{name}");
         if *name != "kcat" {
-            context.java(|java| {
+            context.with_shared_jvm(|java| {
                 java.run_tool("TopicCommand", &["--bootstrap-server", &node.address, "--create", "--topic", &topic])
             })?;
         }
@@ -62,7 +62,7 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
     }
     for topic in clients.iter().map(|(producer, _)| topic(producer)) {
         let log = plan.data.join(format!("{topic}-0/00000000000000000000.log")).display().to_string();
-        let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--files", &log]))?;
+        let dumped = context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &log]))?;
         let stored = format!("compresscodec: {codec}");
         let batches: Vec<&str> = dumped.lines().filter(|line| line.starts_with("baseOffset:")).collect();
         // Not every batch has to use the codec: librdkafka sends a batch of one or two records uncompressed if
@@ -91,14 +91,14 @@ fn first_difference(got: &[u8], expected: &[u8]) -> String {
 
 /// Round-trips keys, null keys, tombstones, headers with null values and explicit timestamps over several partitions.
 pub(super) fn keys_headers_and_timestamps(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     for codec in CODECS {
         let topic = format!("rich-{codec}");
         let create = ["--bootstrap-server", &node.address, "--create", "--topic", &topic, "--partitions", "3"];
-        context.java(|java| {
+        context.with_shared_jvm(|java| {
             java.run_tool("TopicCommand", &create)?;
-            java.peer(&["produce-rich", &node.address, &topic, "3", "3000", codec])?;
-            java.peer(&["check-rich", &node.address, &topic, "3", "3000"])
+            java.run_peer_command(&["produce-rich", &node.address, &topic, "3", "3000", codec])?;
+            java.run_peer_command(&["check-rich", &node.address, &topic, "3", "3000"])
         })?;
     }
     node.stop()

@@ -17,12 +17,12 @@ use std::time::Duration;
 const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 
 /// The maximum number of lines that the demo may print: the height of a terminal, minus the lines needed for the hints.
-const SCREEN_LINES: usize = 18;
+const MAX_DEMO_OUTPUT_LINES: usize = 18;
 
 /// Returns the path of the `thalweg` binary. If the binary is not built and Kafka is the broker under test, skips the
 /// scenario instead of failing.
 pub(super) fn thalweg_binary(context: &ScenarioContext<'_>) -> Result<PathBuf, TestError> {
-    match external_tools::thalweg() {
+    match external_tools::thalweg_binary() {
         Err(_) if context.harness.target == BrokerKind::Kafka => {
             Err(TestError::Skipped("`thalweg` is not built".to_owned()))
         }
@@ -57,7 +57,7 @@ impl Cli {
         command
     }
 
-    pub(super) fn stdout(&self, words: &[&str]) -> Result<String, TestError> {
+    pub(super) fn run_for_stdout(&self, words: &[&str]) -> Result<String, TestError> {
         run(&mut self.command(words), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
@@ -89,13 +89,14 @@ pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestErro
 
 fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
-    let node = context.plan_for(kind)?.with_config("group.initial.rebalance.delay.ms", "100").start(context)?;
+    let node =
+        context.launch_config_for(kind)?.with_config("group.initial.rebalance.delay.ms", "100").start(context)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
     record_commands::check_read_only_commands(&cli)?;
-    cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
-    ensure_contains(&cli.stdout(&["topic", "list"])?, &["rides"])?;
-    ensure_contains(&cli.stdout(&["topic", "describe", "rides"])?, &["rides", "3"])?;
-    ensure_contains(&cli.stdout(&["topic", "list", "--output", "json"])?, &["\"rides\""])?;
+    cli.run_for_stdout(&["topic", "create", "rides", "--partitions", "3"])?;
+    ensure_contains(&cli.run_for_stdout(&["topic", "list"])?, &["rides"])?;
+    ensure_contains(&cli.run_for_stdout(&["topic", "describe", "rides"])?, &["rides", "3"])?;
+    ensure_contains(&cli.run_for_stdout(&["topic", "list", "--output", "json"])?, &["\"rides\""])?;
     cli.expect_failure(&["topic", "create", "rides"])?;
     cli.expect_failure(&["topic", "describe", "absent"])?;
 
@@ -109,21 +110,21 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
         lines.sort();
         lines
     };
-    let got = cli.stdout(&["consume", "rides", "--from", "earliest", "--count", "2000", "--print-key"])?;
+    let got = cli.run_for_stdout(&["consume", "rides", "--from", "earliest", "--count", "2000", "--print-key"])?;
     ensure(sorted(&got) == sorted(&expected.join("\n")), || format!("consumed unexpected lines: {got}"))?;
 
-    cli.stdout(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
-    ensure_contains(&cli.stdout(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
-    ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&node.address])?;
-    ensure_contains(&cli.stdout(&["cluster", "health"])?, &["healthy", "1 broker,"])?;
-    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["no reassignments are needed"])?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
-    ensure_contains(&cli.stdout(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
+    cli.run_for_stdout(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
+    ensure_contains(&cli.run_for_stdout(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "describe"])?, &[&node.address])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "health"])?, &["healthy", "1 broker,"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "balance"])?, &["no reassignments are needed"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
     cli.expect_failure(&["cluster", "drain", "1"])?;
     let demo =
-        cli.stdout(&["demo", "--once", "--records", "50000", "--topic", "demo", "--bootstrap", &node.address])?;
+        cli.run_for_stdout(&["demo", "--once", "--records", "50000", "--topic", "demo", "--bootstrap", &node.address])?;
     ensure(parse_verified_count(&demo) == 50_000, || format!("expected the demo to verify 50,000 records: {demo}"))?;
-    cli.stdout(&["topic", "delete", "rides"])?;
+    cli.run_for_stdout(&["topic", "delete", "rides"])?;
     cli.expect_failure(&["topic", "describe", "rides"])?;
     record_commands::check_record_commands(context, &cli)?;
     group_commands::check_group_commands(context, &cli, kind)?;
@@ -132,7 +133,7 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
 }
 
 /// `thalweg demo --once` exits on its own after verifying every record.
-pub(super) fn demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn demo_once_verifies_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
     let mut command = Command::new(exe);
     command.args(["demo", "--nodes", "1", "--once"]).current_dir(&context.dir);
@@ -154,7 +155,9 @@ pub(super) fn multi_node_demo(context: &ScenarioContext<'_>) -> Result<(), TestE
         &output,
         &["3 nodes are running", "sample     ", "was killed after", "none lost", "a second consumer joined"],
     )?;
-    ensure(output.lines().count() <= SCREEN_LINES, || format!("the output does not fit on one screen: {output}"))?;
+    ensure(output.lines().count() <= MAX_DEMO_OUTPUT_LINES, || {
+        format!("the output does not fit on one screen: {output}")
+    })?;
     let left = std::fs::read_dir(&context.dir).context(context.dir.display())?;
     let left: Vec<_> = left.flatten().filter(|entry| entry.path().is_dir()).collect();
     ensure(left.is_empty(), || format!("the demo left directories behind: {left:?}"))
@@ -198,7 +201,7 @@ pub(super) fn demo_exits_on_ctrl_c(context: &ScenarioContext<'_>) -> Result<(), 
 /// `consume --follow | head -1` exits even though no second record ever arrives.
 pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
     let line = context.path("line.txt");
     std::fs::write(&line, "only\n").context(line.display())?;

@@ -5,7 +5,7 @@ use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::fmt::Write;
 use std::path::Path;
@@ -72,8 +72,9 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
 
 /// Starts three nodes with a topic replicated to all of them. The first node serves a console.
 fn start_cluster(context: &ScenarioContext<'_>, binary: &Path, console: &str) -> Result<Vec<ChildProcess>, TestError> {
-    let plans: Result<Vec<Plan>, TestError> = (0..3).map(|_| context.plan_for(BrokerKind::Thalweg)).collect();
-    let mut plans = Plan::static_cluster(plans?);
+    let plans: Result<Vec<LaunchConfig>, TestError> =
+        (0..3).map(|_| context.launch_config_for(BrokerKind::Thalweg)).collect();
+    let mut plans = LaunchConfig::static_cluster(plans?);
     let first = plans.remove(0).with_args(&["--console", console]);
     plans.insert(0, first);
     plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
@@ -93,7 +94,7 @@ fn start_identity_provider(context: &ScenarioContext<'_>, binary: &Path) -> Resu
     let mut init = Command::new(binary);
     run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(&certs_dir), CLIENT_DEADLINE)?;
     std::fs::write(certs_dir.join("secret"), "a secret\n").context("writing the console's secret")?;
-    let port = context.port().to_string();
+    let port = context.reserve_port().to_string();
     let mut command = Command::new("node");
     command.arg(external_tools::browser_script("provider.mjs")?).arg(&certs_dir).arg(&port);
     let provider = ChildProcess::start(&mut command, &context.path("provider.log"))?;

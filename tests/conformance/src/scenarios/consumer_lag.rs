@@ -101,7 +101,7 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
     }
     external_tools::debian_binary("chromium", "--version")?;
     let (exe, script) = (thalweg_binary(context)?, external_tools::browser_script("lags.mjs")?);
-    let [console, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", context.port()));
+    let [console, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);
     command.args(["--set", &format!("thalweg.metrics.listen={metrics}"), "--set", "log.cleaner.backoff.ms=20"]);
@@ -119,11 +119,11 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
     thalweg(&["config", "set", "--group", "share", "share.auto.offset.reset=earliest"])?;
     thalweg(&["consume", "share", "--share", "share", "-n", "40"])?;
     for (group, stays) in [("streams", true), ("streams-gone", false)] {
-        heartbeat(&address, group, 0)?;
-        heartbeat(&address, group, -1)?;
+        send_streams_heartbeat(&address, group, 0)?;
+        send_streams_heartbeat(&address, group, -1)?;
         java.run_command(&format!("reset {group} {group} 0 40"))?;
         if stays {
-            heartbeat(&address, group, 0)?;
+            send_streams_heartbeat(&address, group, 0)?;
         }
     }
 
@@ -138,7 +138,7 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
     while described("compacted")? != 2 {
         ensure(now() < until, || "the log is not compacted".to_owned())?;
     }
-    let (_, text) = super::metrics::get(&metrics, "/metrics")?;
+    let (_, text) = super::metrics::http_get(&metrics, "/metrics")?;
     let mut browser = Command::new("node");
     browser.arg(script).arg(format!("http://{console}")).args(LAG_CASES.iter().map(|(group, ..)| group));
     let pages = run(&mut browser, CLIENT_DEADLINE)?.stdout_text();
@@ -170,7 +170,7 @@ fn expand_repetitions(command: &str) -> String {
 /// Sends a hand-encoded streams group heartbeat (KIP-1071) to join `group`, or to leave it if `epoch` is -1. The member
 /// subscribes to the topic that has the group's name. The request is hand-encoded because Kafka's library only creates
 /// such members inside a full streams application.
-fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
+fn send_streams_heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
     let text = |text: &str| [&[u8::try_from(text.len() + 1).unwrap_or(u8::MAX)], text.as_bytes()].concat();
     let number = |number: i32| number.to_be_bytes().to_vec();
     // The compact encodings of null, a one-element list and an empty list.
@@ -193,7 +193,7 @@ fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
         [null.as_slice(); 4].concat(),
     ];
     let mut stream = wire::connect(address)?;
-    stream.write_all(&wire::frame(88, 0, 5, &body.concat())).context("sending a heartbeat")?;
+    stream.write_all(&wire::request_frame(88, 0, 5, &body.concat())).context("sending a heartbeat")?;
     let response = wire::read_frame(&mut stream)?;
     // The error code follows the correlation ID, tagged fields and throttle time.
     ensure(response.get(9..11) == Some(&[0, 0]), || {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The default number of kills. `THALWEG_CONFORMANCE_ROUNDS` overrides it.
 const DEFAULT_KILL_COUNT: u32 = 8;
-const PARTITIONS: &str = "3";
+const PARTITION_COUNT: &str = "3";
 
 fn kill_count() -> u32 {
     std::env::var("THALWEG_CONFORMANCE_ROUNDS")
@@ -17,23 +17,23 @@ fn kill_count() -> u32 {
         .unwrap_or(DEFAULT_KILL_COUNT)
 }
 
-fn create(context: &ScenarioContext<'_>, address: &str, topic: &str) -> Result<(), TestError> {
-    let args = ["--bootstrap-server", address, "--create", "--topic", topic, "--partitions", PARTITIONS];
-    context.java(|java| java.run_tool("TopicCommand", &args)).map(|_| ())
+fn create_topic(context: &ScenarioContext<'_>, address: &str, topic: &str) -> Result<(), TestError> {
+    let args = ["--bootstrap-server", address, "--create", "--topic", topic, "--partitions", PARTITION_COUNT];
+    context.with_shared_jvm(|java| java.run_tool("TopicCommand", &args)).map(|_| ())
 }
 
 /// An idempotent producer keeps running through every kill. Afterward, its acknowledged records are checked against the
 /// log.
 pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with_config("log.segment.bytes", "1048576");
+    let plan = context.launch_config()?.with_config("log.segment.bytes", "1048576");
     let mut node = plan.start(context)?;
-    create(context, &node.address, "load")?;
-    context.java(|java| java.peer(&["load-start", &node.address, "load", PARTITIONS]))?;
+    create_topic(context, &node.address, "load")?;
+    context.with_shared_jvm(|java| java.run_peer_command(&["load-start", &node.address, "load", PARTITION_COUNT]))?;
     let mut back = Vec::new();
     for round in 0..kill_count() {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         let more = (200 + 373 * (round % 7)).to_string();
-        context.java(|java| java.peer(&["load-await", &more, "240"]))?;
+        context.with_shared_jvm(|java| java.run_peer_command(&["load-await", &more, "240"]))?;
         node.kill()?;
         let killed = now();
         node = plan.start(context)?;
@@ -54,23 +54,23 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
 /// contains every record. Also runs a negative control, which confirms that the check fails when it is given wrong
 /// record numbers.
 pub(super) fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<String, TestError> {
-    context.java(|java| {
-        java.peer(&["load-await", "500", "240"])?;
-        let stopped = java.peer(&["load-stop"])?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["load-await", "500", "240"])?;
+        let stopped = java.run_peer_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
-        java.peer(&["load-control", &node.address])?;
-        java.peer(&["load-check", &node.address])
+        java.run_peer_command(&["load-control", &node.address])?;
+        java.run_peer_command(&["load-check", &node.address])
     })
 }
 
 /// SIGTERM under load must exit with status 0, write the clean shutdown marker, and lose no acknowledged records.
 pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+    let plan = context.launch_config()?;
     let node = plan.start(context)?;
-    create(context, &node.address, "load")?;
-    context.java(|java| {
-        java.peer(&["load-start", &node.address, "load", PARTITIONS])?;
-        java.peer(&["load-await", "2000", "240"])
+    create_topic(context, &node.address, "load")?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["load-start", &node.address, "load", PARTITION_COUNT])?;
+        java.run_peer_command(&["load-await", "2000", "240"])
     })?;
     let signaled_at = now();
     node.stop()?;
@@ -79,11 +79,11 @@ pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), Te
     ensure(marker.exists(), || format!("a clean shutdown did not write {}", marker.display()))?;
     let node = plan.start(context)?;
     ensure(!marker.exists(), || "the clean shutdown marker still exists while the node is running (R20)".to_owned())?;
-    context.java(|java| {
-        java.peer(&["load-await", "200", "240"])?;
-        let stopped = java.peer(&["load-stop"])?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["load-await", "200", "240"])?;
+        let stopped = java.run_peer_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
-        java.peer(&["load-check", &node.address])
+        java.run_peer_command(&["load-check", &node.address])
     })?;
     node.stop()
 }
@@ -91,12 +91,12 @@ pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), Te
 /// After a kill, a topic whose creation was acknowledged exists with its configs, and one whose deletion was
 /// acknowledged does not.
 pub(super) fn topic_changes_survive_crash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+    let plan = context.launch_config()?;
     let mut node = plan.start(context)?;
     for round in 0..3 {
         let (retained, deleted) = (format!("kept-{round}"), format!("gone-{round}"));
         let config = format!("retention.ms={}", 100_000 + round);
-        context.java(|java| {
+        context.with_shared_jvm(|java| {
             let server = ["--bootstrap-server", &node.address];
             java.run_tool("TopicCommand", &[&server[..], &["--create", "--topic", &deleted]].concat())?;
             java.run_tool(
@@ -107,8 +107,9 @@ pub(super) fn topic_changes_survive_crash(context: &ScenarioContext<'_>) -> Resu
         })?;
         node.kill()?;
         node = plan.start(context)?;
-        let described =
-            context.java(|java| java.run_tool("TopicCommand", &["--bootstrap-server", &node.address, "--describe"]))?;
+        let described = context.with_shared_jvm(|java| {
+            java.run_tool("TopicCommand", &["--bootstrap-server", &node.address, "--describe"])
+        })?;
         for earlier in 0..=round {
             let expected = format!("retention.ms={}", 100_000 + earlier);
             ensure(described.contains(&format!("kept-{earlier}")) && described.contains(&expected), || {

@@ -7,7 +7,7 @@
 use super::crash::end_load;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,25 +53,28 @@ const STATE_QUERIES: &[&str] = &[
 pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = FAST_COMPACTION_CONFIGS
         .iter()
-        .fold(context.plan()?.with_two_log_dirs(), |plan, (key, value)| plan.with_config(key, value));
+        .fold(context.launch_config()?.with_two_log_dirs(), |plan, (key, value)| plan.with_config(key, value));
     plan.format(context, &[])?;
     let mut node = plan.start(context)?;
-    let mut java = client(context, &node)?;
+    let mut java = start_java_client(context, &node)?;
     run_commands(&mut java, SETUP_COMMANDS)?;
     // Allow only one request in flight, to avoid duplicates. After an unclean shutdown, Kafka knows only each
     // producer's last batch. It rejects a retry of an earlier batch as out of order, and the Java producer then resends
     // that batch under a new epoch.
-    context.java(|java| java.peer(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"]))?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"])
+    })?;
     let mut seen = PreMigrationState { query_results: query_state(&mut java)?, log_dirs: BTreeMap::new() };
     for round in 0..MIGRATION_COUNT {
         // Vary the number of acknowledgements, so that the kills occur at different points.
-        context.java(|java| java.peer(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
+        context
+            .with_shared_jvm(|java| java.run_peer_command(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
         node.kill()?;
         seen.check_log_dirs(&plan)?;
         let kind = if round % 2 == 0 { BrokerKind::Kafka } else { context.harness.target };
         let migrated = plan.migrated_to(kind);
         node = migrated.start(context).context(format!("{kind:?} takes over, round {round}"))?;
-        java = client(context, &node)?;
+        java = start_java_client(context, &node)?;
         seen.check_query_results(&mut java, &format!("round {round}, {kind:?}"))?;
         apply_changes(&mut java, round)?;
         if kind == BrokerKind::Kafka {
@@ -106,10 +109,10 @@ impl PreMigrationState {
     }
 
     /// Checks that each partition is in exactly one log directory and has not moved.
-    fn check_log_dirs(&mut self, plan: &Plan) -> Result<(), TestError> {
+    fn check_log_dirs(&mut self, plan: &LaunchConfig) -> Result<(), TestError> {
         let mut log_dirs = BTreeMap::new();
         for dir in [&plan.data].into_iter().chain(&plan.second_log_dir) {
-            for partition in partitions(dir)? {
+            for partition in partition_dir_names(dir)? {
                 let twice = log_dirs.insert(partition.clone(), dir.clone());
                 ensure(twice.is_none(), || format!("{partition} is in both log dirs"))?;
             }
@@ -125,7 +128,7 @@ impl PreMigrationState {
 }
 
 /// Returns the names of the partition directories in a log directory.
-fn partitions(dir: &Path) -> Result<Vec<String>, TestError> {
+fn partition_dir_names(dir: &Path) -> Result<Vec<String>, TestError> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).context(dir.display())? {
         let entry = entry.context(dir.display())?;
@@ -137,7 +140,7 @@ fn partitions(dir: &Path) -> Result<Vec<String>, TestError> {
     Ok(found)
 }
 
-fn client(context: &ScenarioContext<'_>, node: &Node) -> Result<TablePeer, TestError> {
+fn start_java_client(context: &ScenarioContext<'_>, node: &Node) -> Result<TablePeer, TestError> {
     TablePeer::start("java", &node.address, &[], &context.dir)
 }
 

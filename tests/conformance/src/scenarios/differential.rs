@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The name of the test that runs the steps.
-const TEST: &str = "every_api_and_version_responds_as_kafka_does";
+const DIFFERENTIAL_TEST_NAME: &str = "every_api_and_version_responds_as_kafka_does";
 /// The timeout for the whole test. It is long because the test waits for some requests that Kafka never responds to,
 /// and may need to be compiled first.
 const DEADLINE: Duration = Duration::from_secs(900);
@@ -23,9 +23,10 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
         BrokerKind::Thalweg => "THALWEG_DIFFERENTIAL_TARGET",
     };
     let output =
-        run(test().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?.stdout_text();
+        run(cargo_test_command().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?
+            .stdout_text();
     // Check that the test really ran, because `cargo test` also succeeds when its filter matches no test.
-    ensure(output.contains(" 1 passed"), || format!("{TEST} did not run: {output}"))?;
+    ensure(output.contains(" 1 passed"), || format!("{DIFFERENTIAL_TEST_NAME} did not run: {output}"))?;
     node.stop()
 }
 
@@ -35,7 +36,7 @@ pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, 
     let (kafka, ours) =
         (start_fresh_broker(context, BrokerKind::Kafka)?, start_fresh_broker(context, BrokerKind::Thalweg)?);
     let page = context.path("requests.md");
-    let mut command = test();
+    let mut command = cargo_test_command();
     command.env("THALWEG_DIFFERENTIAL_KAFKA", &kafka.address).env("THALWEG_DIFFERENTIAL_TARGET", &ours.address);
     let result = run(command.env("THALWEG_DIFFERENTIAL_PAGE", &page), DEADLINE).map(|_| ());
     kafka.stop()?;
@@ -48,20 +49,20 @@ pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, 
     }
 }
 
-fn test() -> Command {
+fn cargo_test_command() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Make the output end with the test's message rather than a backtrace.
     command.current_dir(workspace_root()).env("RUST_BACKTRACE", "0");
     // Use the same packages as `cargo xtask test`. Otherwise the features differ and the server is recompiled.
     command.args(["test", "--quiet", "--workspace", "--exclude", "thalweg-simulator", "--exclude", "fuzz"]);
-    command.args(["--test", "differential", "--", "--exact", TEST]);
+    command.args(["--test", "differential", "--", "--exact", DIFFERENTIAL_TEST_NAME]);
     command
 }
 
 /// Starts a newly formatted broker.
 fn start_fresh_broker(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Node, TestError> {
     let plan = context
-        .plan_for(kind)?
+        .launch_config_for(kind)?
         .with_config_file()
         .with_default_retention()
         .with_config("group.initial.rebalance.delay.ms", "0");

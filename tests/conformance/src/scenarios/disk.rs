@@ -4,7 +4,7 @@ use crate::clients::CODECS;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, run, tail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,7 +27,7 @@ const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
 /// Fills a node's log directory with topics for every codec, deleted records, an expanded topic and groups, then stops
 /// the node.
-pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: Plan) -> Result<Plan, TestError> {
+pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<LaunchConfig, TestError> {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
         .with_config("group.initial.rebalance.delay.ms", "100")
@@ -38,7 +38,7 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: Plan) -> Res
     let offsets_file = context.path("cut.json");
     let offsets_json = r#"{"partitions": [{"topic": "rich-none", "partition": 0, "offset": 100}], "version": 1}"#;
     std::fs::write(&offsets_file, offsets_json).context(offsets_file.display())?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         for codec in CODECS {
             let topic = format!("rich-{codec}");
             let create = [
@@ -53,7 +53,7 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: Plan) -> Res
                 INDEX_INTERVAL_BYTES,
             ];
             java.run_tool("TopicCommand", &[&server[..], &create].concat())?;
-            java.peer(&["produce-rich", &node.address, &topic, "2", "20000", codec])?;
+            java.run_peer_command(&["produce-rich", &node.address, &topic, "2", "20000", codec])?;
         }
         java.run_tool(
             "TopicCommand",
@@ -63,14 +63,14 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: Plan) -> Res
             "DeleteRecordsCommand",
             &[&server[..], &["--offset-json-file", &offsets_file.display().to_string()]].concat(),
         )?;
-        java.peer(&["group-script", &node.address])
+        java.run_peer_command(&["group-script", &node.address])
     })?;
     node.stop()?;
     Ok(plan)
 }
 
 /// Returns the sorted files that end with `suffix` in the partition directories that start with `dir_prefix`.
-pub(super) fn files(data: &Path, dir_prefix: &str, suffix: &str) -> Result<Vec<PathBuf>, TestError> {
+pub(super) fn find_partition_files(data: &Path, dir_prefix: &str, suffix: &str) -> Result<Vec<PathBuf>, TestError> {
     let mut found = Vec::new();
     for dir in std::fs::read_dir(data).context(data.display())? {
         let dir = dir.context(data.display())?;
@@ -106,7 +106,7 @@ pub(super) fn ensure_no_dump_errors(description: &str, dumped: &str) -> Result<(
 }
 
 pub(super) fn dump_log_segments(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = populate_log_dir(context, context.plan()?)?;
+    let plan = populate_log_dir(context, context.launch_config()?)?;
     dump_topic_files(context, &plan.data)?;
     check_bit_flip_detected(context, &plan.data.join("rich-none-1/00000000000000000000.log"))
 }
@@ -119,40 +119,42 @@ fn check_bit_flip_detected(context: &ScenarioContext<'_>, log: &Path) -> Result<
     let copy = context.path("00000000000000000000.log");
     std::fs::write(&copy, bytes).context(copy.display())?;
     let args = ["--deep-iteration", "--files", &copy.display().to_string()];
-    let output = context.java(|java| java.run_tool_unchecked("DumpLogSegments", None, &args))?;
+    let output = context.with_shared_jvm(|java| java.run_tool_unchecked("DumpLogSegments", None, &args))?;
     let noticed = output.code != 0 || ensure_no_dump_errors("a segment with a flipped bit", &output.stdout).is_err();
     ensure(noticed, || "a segment with a flipped bit was accepted as valid".to_owned())
 }
 
 /// Runs DumpLogSegments on every kind of file of the `rich-` topics.
 pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Result<(), TestError> {
-    let logs = files(data, "rich-", ".log")?;
+    let logs = find_partition_files(data, "rich-", ".log")?;
     ensure(logs.len() > 5 * 2, || format!("only {} segments: none has rolled", logs.len()))?;
-    let dumped =
-        context.java(|java| java.run_tool("DumpLogSegments", &["--deep-iteration", "--files", &join_paths(&logs)]))?;
+    let dumped = context.with_shared_jvm(|java| {
+        java.run_tool("DumpLogSegments", &["--deep-iteration", "--files", &join_paths(&logs)])
+    })?;
     ensure_no_dump_errors("segments", &dumped)?;
     let records = dumped.lines().filter(|line| line.starts_with("| offset:")).count();
     ensure(records > 5 * 19_000 && records <= 5 * 20_000, || format!("{records} records in the dump"))?;
     for (suffix, mode) in
         [(".index", "--verify-index-only"), (".timeindex", "--verify-index-only"), (".index", "--index-sanity-check")]
     {
-        let indexes = files(data, "rich-", suffix)?;
+        let indexes = find_partition_files(data, "rich-", suffix)?;
         ensure(indexes.len() == logs.len(), || {
             format!("{} {suffix} files for {} segments", indexes.len(), logs.len())
         })?;
-        let dumped =
-            context.java(|java| java.run_tool("DumpLogSegments", &[mode, "--files", &join_paths(&indexes)]))?;
+        let dumped = context
+            .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &[mode, "--files", &join_paths(&indexes)]))?;
         ensure_no_dump_errors(suffix, &dumped)?;
     }
-    let snapshots = files(data, "rich-", ".snapshot")?;
+    let snapshots = find_partition_files(data, "rich-", ".snapshot")?;
     ensure(!snapshots.is_empty(), || "no producer snapshot after a clean shutdown".to_owned())?;
-    let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)]))?;
+    let dumped =
+        context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)]))?;
     ensure_no_dump_errors("producer snapshots", &dumped)?;
     ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", tail(&dumped)))
 }
 
 pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = populate_log_dir(context, context.plan()?)?;
+    let plan = populate_log_dir(context, context.launch_config()?)?;
     let dumped = dump_metadata_files(context, &plan.data)?;
     for word in [
         "TOPIC_RECORD",
@@ -169,10 +171,10 @@ pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), Tes
 
 /// Runs DumpLogSegments with the metadata decoder on the metadata log and its snapshots.
 pub(super) fn dump_metadata_files(context: &ScenarioContext<'_>, data: &Path) -> Result<String, TestError> {
-    let mut logs = files(data, "__cluster_metadata-0", ".log")?;
+    let mut logs = find_partition_files(data, "__cluster_metadata-0", ".log")?;
     ensure(!logs.is_empty(), || "no metadata log".to_owned())?;
-    logs.extend(files(data, "__cluster_metadata-0", ".checkpoint")?);
-    let dumped = context.java(|java| {
+    logs.extend(find_partition_files(data, "__cluster_metadata-0", ".checkpoint")?);
+    let dumped = context.with_shared_jvm(|java| {
         java.run_tool("DumpLogSegments", &["--cluster-metadata-decoder", "--files", &join_paths(&logs)])
     })?;
     ensure_no_dump_errors("metadata log", &dumped)?;
@@ -182,23 +184,23 @@ pub(super) fn dump_metadata_files(context: &ScenarioContext<'_>, data: &Path) ->
 /// Checks that `thalweg storage dump` reports the same batches and index entries as Kafka's tool. This tests the CLI,
 /// so it runs regardless of the broker under test.
 pub(super) fn storage_dump_reads_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let binary = match external_tools::thalweg() {
+    let binary = match external_tools::thalweg_binary() {
         Err(_) if context.harness.target == BrokerKind::Kafka => {
             return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
         }
         binary => binary?,
     };
-    let plan = populate_log_dir(context, context.plan_for(BrokerKind::Kafka)?)?;
+    let plan = populate_log_dir(context, context.launch_config_for(BrokerKind::Kafka)?)?;
     let dump = |path: &Path| -> Result<String, TestError> {
         run(Command::new(&binary).args(["storage", "dump", "--records"]).arg(path), CLIENT_DEADLINE)
             .map(|output| output.stdout_text())
     };
     for suffix in [".log", ".index", ".timeindex", ".snapshot"] {
         let mut entries = 0;
-        for path in files(&plan.data, "rich-", suffix)? {
+        for path in find_partition_files(&plan.data, "rich-", suffix)? {
             let ours = dump(&path)?;
-            let theirs =
-                context.java(|java| java.run_tool("DumpLogSegments", &["--files", &path.display().to_string()]))?;
+            let theirs = context
+                .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &path.display().to_string()]))?;
             let (ours, theirs) = (parse_thalweg_dump(&ours, suffix), parse_kafka_dump(&theirs, suffix));
             let differ = ours.iter().zip(&theirs).position(|(a, b)| a != b).unwrap_or(ours.len().min(theirs.len()));
             let output = || {
@@ -218,7 +220,7 @@ pub(super) fn storage_dump_reads_kafka(context: &ScenarioContext<'_>) -> Result<
     ensure(first.contains("value 1 ") && first.contains("header "), || {
         format!("no record 1 in the dump: {}", tail(&first))
     })?;
-    let metadata = files(&plan.data, "__cluster_metadata-0", ".log")?
+    let metadata = find_partition_files(&plan.data, "__cluster_metadata-0", ".log")?
         .first()
         .map_or_else(|| fail("no metadata log"), |path| dump(path))?;
     ensure(metadata.contains("rich-zstd"), || {

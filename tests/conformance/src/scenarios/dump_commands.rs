@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 pub(super) fn dump_outputs_json(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with_config_file();
+    let plan = context.launch_config()?.with_config_file();
     plan.format(context, &[])?;
     let node = plan.start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let lines = context.path("lines.txt");
     std::fs::write(&lines, "a\tfirst\nb\tsecond\nc\tthird\n").context(lines.display())?;
-    cli.stdout(&["topic", "create", "rides", "--partitions", "1"])?;
+    cli.run_for_stdout(&["topic", "create", "rides", "--partitions", "1"])?;
     cli.run_with_stdin(&["produce", "rides", "--key-separator", "\\t"], &lines)?;
-    cli.stdout(&["group", "reset-offsets", "billing", "--topic", "rides", "--to-latest", "--execute"])?;
+    cli.run_for_stdout(&["group", "reset-offsets", "billing", "--topic", "rides", "--to-latest", "--execute"])?;
     node.stop()?;
     check_topic_dump(&dump_first_segment(&cli, &plan.data.join("rides-0"))?)?;
     check_offsets_dump(&dump_first_segment(&cli, &plan.data.join("__consumer_offsets-0"))?)
@@ -41,7 +41,7 @@ fn check_offsets_dump(lines: &[Value]) -> Result<(), TestError> {
 /// Dumps a partition's first segment and parses each line as JSON.
 fn dump_first_segment(cli: &Cli, partition: &Path) -> Result<Vec<Value>, TestError> {
     let segment = partition.join("00000000000000000000.log").display().to_string();
-    let text = cli.stdout(&["storage", "dump", "--records", "--output", "json", &segment])?;
+    let text = cli.run_for_stdout(&["storage", "dump", "--records", "--output", "json", &segment])?;
     let parsed = |line: &str| serde_json::from_str(line).map_err(|error| TestError::Failed(format!("{error}: {line}")));
     text.lines().map(parsed).collect()
 }

@@ -3,8 +3,8 @@
 
 use super::admin::{ensure_contains, expect_tool_failure, run_admin_tool};
 use super::attacks::requests::{now_ms, produce};
-use super::metrics::{get, reserve_address, sum_samples};
-use conformance::batch_builder::{HandcraftedBatch, record};
+use super::metrics::{http_get, reserve_address, sum_samples};
+use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::java::Java;
@@ -12,16 +12,16 @@ use conformance::node::BrokerKind;
 use conformance::wire::connect;
 
 /// The number of sequential acks=all requests.
-const REQUESTS: u32 = 60;
+const REQUEST_COUNT: u32 = 60;
 
 /// Sends acks=all requests to `topic` and returns the number of group commits (batched fsyncs) that they caused. The
 /// node's internal records also cause a few, which are included in the count.
 fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64, TestError> {
-    let so_far = || Ok::<_, TestError>(sum_samples(&get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
+    let so_far = || Ok::<_, TestError>(sum_samples(&http_get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
     let before = so_far()?;
     let mut stream = connect(address)?;
-    for _ in 0..REQUESTS {
-        let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]).bytes();
+    for _ in 0..REQUEST_COUNT {
+        let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).bytes();
         let (code, _) = produce(&mut stream, topic, -1, &batch)?;
         ensure(code == 0, || format!("a record for {topic} was rejected with error {code}"))?;
     }
@@ -32,17 +32,19 @@ fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64,
 fn check_fsync_behavior(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), TestError> {
     for (topic, waits) in topics {
         let rounds = count_group_commits(address, metrics, topic)?;
-        let each = rounds >= f64::from(REQUESTS);
-        let few = rounds < f64::from(REQUESTS / 2);
+        let each = rounds >= f64::from(REQUEST_COUNT);
+        let few = rounds < f64::from(REQUEST_COUNT / 2);
         ensure(if *waits { each } else { few }, || {
-            format!("{REQUESTS} requests to {topic} took {rounds} group commits; expected to wait for fsync: {waits}")
+            format!(
+                "{REQUEST_COUNT} requests to {topic} took {rounds} group commits; expected to wait for fsync: {waits}"
+            )
         })?;
     }
     Ok(())
 }
 
 /// Returns all configs of a topic as printed by `kafka-configs`.
-fn described(java: &mut Java, at: &str, topic: &str) -> Result<String, TestError> {
+fn describe_topic_configs(java: &mut Java, at: &str, topic: &str) -> Result<String, TestError> {
     run_admin_tool(
         java,
         at,
@@ -51,7 +53,7 @@ fn described(java: &mut Java, at: &str, topic: &str) -> Result<String, TestError
     )
 }
 
-fn alter(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), TestError> {
+fn alter_topic_configs(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), TestError> {
     let entity = ["--entity-type", "topics", "--entity-name", topic, "--alter"];
     run_admin_tool(java, at, "ConfigCommand", &[&entity[..], words].concat()).map(drop)
 }
@@ -61,17 +63,20 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
         return Err(TestError::Skipped("Kafka has no `durability` config".to_owned()));
     }
     let free = reserve_address(context)?;
-    let plan = context.plan()?.with_config("thalweg.metrics.listen", &free);
+    let plan = context.launch_config()?.with_config("thalweg.metrics.listen", &free);
     // The node's default is fsync.
     let node = plan.start(context)?;
     let at = node.address.clone();
-    context.java(|java| {
-        java.peer(&["create", &at, "plain", "1", "1"])?;
-        java.peer(&["create", &at, "kept", "1", "1", "durability=fsync"])?;
-        java.peer(&["create", &at, "cached", "1", "1", "durability=pagecache"])?;
-        ensure_contains(&described(java, &at, "plain")?, &["durability=fsync", "DEFAULT_CONFIG:log.durability=fsync"])?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &at, "plain", "1", "1"])?;
+        java.run_peer_command(&["create", &at, "kept", "1", "1", "durability=fsync"])?;
+        java.run_peer_command(&["create", &at, "cached", "1", "1", "durability=pagecache"])?;
         ensure_contains(
-            &described(java, &at, "cached")?,
+            &describe_topic_configs(java, &at, "plain")?,
+            &["durability=fsync", "DEFAULT_CONFIG:log.durability=fsync"],
+        )?;
+        ensure_contains(
+            &describe_topic_configs(java, &at, "cached")?,
             &["durability=pagecache", "DYNAMIC_TOPIC_CONFIG:durability=pagecache"],
         )?;
         let invalid =
@@ -80,19 +85,19 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
     })?;
     check_fsync_behavior(&at, &free, &[("plain", true), ("kept", true), ("cached", false)])
         .context("after creating the topics")?;
-    context.java(|java| {
-        alter(java, &at, "plain", &["--add-config", "durability=pagecache"])?;
-        alter(java, &at, "cached", &["--delete-config", "durability"])
+    context.with_shared_jvm(|java| {
+        alter_topic_configs(java, &at, "plain", &["--add-config", "durability=pagecache"])?;
+        alter_topic_configs(java, &at, "cached", &["--delete-config", "durability"])
     })?;
     check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", true)])
         .context("after altering the configs")?;
-    context.java(|java| alter(java, &at, "plain", &["--delete-config", "durability"]))?;
+    context.with_shared_jvm(|java| alter_topic_configs(java, &at, "plain", &["--delete-config", "durability"]))?;
     node.stop()?;
     let node = plan.with_config("log.durability", "pagecache").start(context)?;
     let at = node.address.clone();
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         ensure_contains(
-            &described(java, &at, "plain")?,
+            &describe_topic_configs(java, &at, "plain")?,
             &["durability=pagecache", "STATIC_BROKER_CONFIG:log.durability=pagecache"],
         )?;
         let broker = ["--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"];

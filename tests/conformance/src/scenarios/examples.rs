@@ -85,7 +85,7 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
         return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));
     }
     let exe = thalweg_binary(context)?;
-    let mut plan = context.plan()?.with_config("group.initial.rebalance.delay.ms", "0");
+    let mut plan = context.launch_config()?.with_config("group.initial.rebalance.delay.ms", "0");
     for setting in AUTHORIZER_CONFIGS {
         let (name, value) = setting.split_once('=').expect("the setting should be NAME=VALUE");
         plan = plan.with_config(name, value);
@@ -163,7 +163,7 @@ fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
 
 /// Writes the `server.properties` that the examples use, for an unformatted node.
 fn write_configuration(context: &ScenarioContext<'_>, shell: &Shell) -> Result<(), TestError> {
-    let (port, controller) = (context.port(), context.port());
+    let (port, controller) = (context.reserve_port(), context.reserve_port());
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\nlog.dirs={}/formatted\ncontroller.listener.names=CONTROLLER\n\
          listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
@@ -178,7 +178,8 @@ fn write_configuration(context: &ScenarioContext<'_>, shell: &Shell) -> Result<(
 /// Runs an example that starts a server, then stops it. Its default ports are replaced, because they may be in use.
 fn run_server_example(context: &ScenarioContext<'_>, shell: &Shell, example: &str) -> Result<(), TestError> {
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
-    let line = PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", context.port())));
+    let line =
+        PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", context.reserve_port())));
     let line = format!("exec {line}");
     let node = ChildProcess::start(&mut shell.command(&line), &context.path("example.log"))?;
     node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(())).context(example)?;

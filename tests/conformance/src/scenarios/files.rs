@@ -7,7 +7,7 @@
 use super::disk::ensure_no_dump_errors;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ const WORKLOAD: &[&str] = &[
 ];
 
 /// The directory prefixes of the topics that are not deleted.
-const TOPICS: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-"];
+const TOPIC_DIR_PREFIXES: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-"];
 
 pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let (kafkas, ours) = (run_workload(context, BrokerKind::Kafka)?, run_workload(context, context.harness.target)?);
@@ -137,7 +137,7 @@ fn describe_differences(kafkas: &Files, ours: &Files) -> Vec<String> {
 
 /// Runs the workload on a fresh broker and returns its decoded files.
 fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Files, TestError> {
-    let plan = context.plan_for(kind)?.with_config_file();
+    let plan = context.launch_config_for(kind)?.with_config_file();
     plan.format(context, &[])?;
     // Take a metadata snapshot after every change.
     let plan = plan.with_config("metadata.log.max.record.bytes.between.snapshots", "1");
@@ -156,7 +156,7 @@ fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Files
     // Read the snapshot before stopping, because shutdown changes the leaders.
     let snapshot = await_final_snapshot(context, &plan)?;
     node.stop()?;
-    let mut files = files(context, &plan)?;
+    let mut files = read_decoded_files(context, &plan)?;
     let time_range = if kind == BrokerKind::Kafka { RECORD_TIMESTAMP_RANGE } else { started..=unix_ms()? };
     for (name, lines) in files.iter_mut().filter(|(name, _)| name.ends_with(".snapshot")) {
         lines.iter_mut().try_for_each(|line| mask_timestamps(line, &time_range)).context(name)?;
@@ -193,11 +193,11 @@ fn mask_timestamps(line: &mut String, time_range: &RangeInclusive<u64>) -> Resul
 }
 
 /// Waits for a snapshot that covers the whole workload, whose last change deletes a topic.
-fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
+fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Vec<String>, TestError> {
     let until = now() + CLIENT_DEADLINE;
     loop {
         let contains = |needle: &str, records: &[String]| records.iter().any(|record| record.contains(needle));
-        let records = snapshot(context, plan)?;
+        let records = newest_snapshot_records(context, plan)?;
         if contains("\"name\":\"cut\"", &records) && !contains("\"name\":\"gone\"", &records) {
             return Ok(records);
         }
@@ -206,8 +206,8 @@ fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
 }
 
 /// Returns the records of the newest metadata snapshot.
-fn snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
-    let snapshots = super::disk::files(&plan.data, "__cluster_metadata-0", ".checkpoint")?;
+fn newest_snapshot_records(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Vec<String>, TestError> {
+    let snapshots = super::disk::find_partition_files(&plan.data, "__cluster_metadata-0", ".checkpoint")?;
     let Some(newest) = snapshots.last() else { return Ok(Vec::new()) };
     let mut records = dump_masked(context, newest, &["--cluster-metadata-decoder"])?;
     records.retain(|line| line.starts_with("payload: "));
@@ -216,14 +216,14 @@ fn snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, T
     Ok(records)
 }
 
-fn files(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, TestError> {
+fn read_decoded_files(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Files, TestError> {
     let mut files = Files::new();
     for dir in std::fs::read_dir(&plan.data).context(plan.data.display())? {
         let dir = dir.context(plan.data.display())?.path();
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if !dir.is_dir() {
             files.extend(read_masked_text(&dir, &name)?.map(|lines| (name, lines)));
-        } else if TOPICS.iter().any(|topic| name.starts_with(topic)) {
+        } else if TOPIC_DIR_PREFIXES.iter().any(|topic| name.starts_with(topic)) {
             for file in std::fs::read_dir(&dir).context(dir.display())? {
                 let path = file.context(dir.display())?.path();
                 let name = format!("{name}/{}", path.file_name().unwrap_or_default().to_string_lossy());
@@ -273,7 +273,8 @@ fn read_masked_text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Test
 /// Returns the DumpLogSegments output for a file, with its path and IDs masked.
 fn dump_masked(context: &ScenarioContext<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, TestError> {
     let file = path.display().to_string();
-    let output = context.java(|java| java.run_tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
+    let output =
+        context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
     ensure_no_dump_errors(&file, &output)?;
     let lines = output.lines().filter(|line| !line.starts_with("Dumping ") && !line.is_empty());
     Ok(lines.map(|line| mask_ids(&line.replace(&file, "it"))).collect())

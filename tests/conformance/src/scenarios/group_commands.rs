@@ -1,7 +1,7 @@
 //! Tests `thalweg group` against Kafka and Thalweg.
 
 use super::commands::{Cli, ensure_contains};
-use crate::members::{Member, PartitionEndOffsets, has_committed_to_end, java};
+use crate::members::{Member, PartitionEndOffsets, has_committed_to_end, java_variant};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -9,7 +9,7 @@ use conformance::wire;
 
 /// The number of records in each group's topic, which has the group's name. Record `i` has timestamp
 /// `1700000000000 + 10 * i` and is at offset `i / 2` of partition `i % 2`.
-const RECORDS: &str = "1000";
+const RECORD_COUNT: &str = "1000";
 
 /// Lists, describes, resets and deletes groups on the given broker.
 pub(super) fn check_group_commands(
@@ -23,12 +23,12 @@ pub(super) fn check_group_commands(
     let mut flavours = vec![("java-range", "classic")];
     flavours.extend(versions.iter().any(|row| row.0 == 68).then_some(("java-consumer", "consumer")));
     for (name, group_type) in flavours {
-        context.java(|java| {
-            java.peer(&["create", at, name, "2", "1"])?;
-            java.peer(&["produce-rich", at, name, "2", RECORDS, "gzip"])
+        context.with_shared_jvm(|java| {
+            java.run_peer_command(&["create", at, name, "2", "1"])?;
+            java.run_peer_command(&["produce-rich", at, name, "2", RECORD_COUNT, "gzip"])
         })?;
         check_active_group(context, cli, name, group_type).context(name)?;
-        let reason = cli.stdout(&["group", "describe", name, "--why"])?;
+        let reason = cli.run_for_stdout(&["group", "describe", name, "--why"])?;
         match kind {
             BrokerKind::Thalweg => {
                 let moved = format!("{name} 0-1: nobody -> ");
@@ -37,10 +37,10 @@ pub(super) fn check_group_commands(
             BrokerKind::Kafka => ensure_contains(&reason, &["keeps no rebalance history"]),
         }?;
         check_offset_resets(context, cli, name).context(name)?;
-        cli.stdout(&["group", "delete", name])?;
+        cli.run_for_stdout(&["group", "delete", name])?;
         cli.expect_failure(&["group", "delete", name])?;
         ensure_contains(
-            &cli.stdout(&["group", "delete", name, "--if-exists"])?,
+            &cli.run_for_stdout(&["group", "delete", name, "--if-exists"])?,
             &[&format!("group {name} does not exist")],
         )?;
     }
@@ -54,19 +54,19 @@ fn check_active_group(
     group: &'static str,
     group_type: &str,
 ) -> Result<(), TestError> {
-    let member = Member::start(context, &java(group), (&cli.address, group, group), 1, &[])?;
+    let member = Member::start(context, &java_variant(group), (&cli.address, group, group), 1, &[])?;
     let ends: PartitionEndOffsets = [(0, 500), (1, 500)].into();
     member
         .wait_until(context, "a commit of the end offsets", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
-    let listed = cli.stdout(&["group", "list", "--state", "stable", "--output", "json"])?;
+    let listed = cli.run_for_stdout(&["group", "list", "--state", "stable", "--output", "json"])?;
     ensure_contains(
         &listed,
         &[&format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)), "Stable"],
     )?;
-    ensure(!cli.stdout(&["group", "list", "--state", "empty"])?.contains(group), || {
+    ensure(!cli.run_for_stdout(&["group", "list", "--state", "empty"])?.contains(group), || {
         "a group with a member is listed as empty".to_owned()
     })?;
-    let described = cli.stdout(&["group", "describe", group, "--output", "json"])?;
+    let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
     let client = format!("\"client\":\"{group}-1\"");
     let partitions = format!("\"partitions\":{{\"{group}\":[0,1]}}");
     let expected = [client.as_str(), &partitions, "\"state\":\"Stable\"", "\"lag\":0,\"lag_seconds\":0.0"];
@@ -86,8 +86,9 @@ fn listed_type(listed: &str, group_type: &str) -> String {
 /// Checks, on a group that has no members, that offsets are reset as requested and that the reported lag matches the
 /// unread records.
 fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) -> Result<(), TestError> {
-    let reset =
-        |strategy: &[&str]| cli.stdout(&[&["group", "reset-offsets", group, "--output", "json"], strategy].concat());
+    let reset = |strategy: &[&str]| {
+        cli.run_for_stdout(&[&["group", "reset-offsets", group, "--output", "json"], strategy].concat())
+    };
     let row = |from: u32, to: u32| format!("\"topic\":\"{group}\",\"partition\":0,\"from\":{from},\"to\":{to}");
     let first = format!("{group}:0");
     let dry = reset(&["--topic", &first, "--to-earliest"])?;
@@ -104,7 +105,7 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
         let done = reset(&[&["--topic", &first, "--execute"], strategy].concat())?;
         ensure_contains(&done, &[&row(from, to), "\"executed\":true"]).context(strategy.join(" "))?;
     }
-    let described = cli.stdout(&["group", "describe", group, "--output", "json"])?;
+    let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
     let next = "\"lag\":400,\"lag_seconds\":";
     ensure_contains(
         &described,
@@ -115,16 +116,16 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
     let json = format!(r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#);
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;
     let offsets_file = offsets_file.display().to_string();
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         java.run_tool(
             "DeleteRecordsCommand",
             &["--bootstrap-server", &cli.address, "--offset-json-file", &offsets_file],
         )
     })?;
-    let described = cli.stdout(&["group", "describe", group, "--output", "json"])?;
+    let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
     ensure_contains(&described, &["\"lag\":250,", "\"next\":null,\"deleted_unread\":150"])?;
     ensure_contains(
-        &cli.stdout(&["group", "describe", group])?,
+        &cli.run_for_stdout(&["group", "describe", group])?,
         &["the next 150 records were deleted before being read"],
     )
 }

@@ -2,11 +2,11 @@
 
 use super::admin::GROUPS_TOOL;
 use super::{disk, groups};
-use crate::members::{Member, java};
+use crate::members::{Member, java_variant};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 
 pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestError> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
@@ -18,7 +18,7 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
     let mut output = Vec::new();
     for kind in [BrokerKind::Kafka, context.harness.target] {
         let plan = context
-            .plan_for(kind)?
+            .launch_config_for(kind)?
             .with_config("group.initial.rebalance.delay.ms", "100")
             .with_config("offsets.topic.num.partitions", "1")
             .with_config("group.consumer.min.heartbeat.interval.ms", "100")
@@ -26,7 +26,7 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
             // Compute each target assignment immediately, so that the records written do not depend on timing.
             .with_config("group.consumer.assignment.interval.ms", "0");
         let node = plan.start(context)?;
-        context.java(|java| java.peer(&["group-script", &node.address]))?;
+        context.with_shared_jvm(|java| java.run_peer_command(&["group-script", &node.address]))?;
         node.stop()?;
         output.push(decode_offsets_topic(context, &plan)?);
     }
@@ -50,12 +50,13 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
 }
 
 /// Returns the records of `__consumer_offsets` as printed by Kafka's decoder, with run-specific values masked.
-fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
-    let logs = disk::files(&plan.data, "__consumer_offsets-", ".log")?;
+fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<Vec<String>, TestError> {
+    let logs = disk::find_partition_files(&plan.data, "__consumer_offsets-", ".log")?;
     let mut records: Vec<String> = Vec::new();
     for log in logs {
         let log = log.display().to_string();
-        let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
+        let dumped = context
+            .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
         disk::ensure_no_dump_errors(&log, &dumped)?;
         // Drop the sequence, which is the position in the batch. Kafka prints it even though these batches have no
         // producer.
@@ -71,7 +72,7 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
     // member to release partitions, because these records are only written if the member happens to heartbeat while it
     // waits.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
-        records.into_iter().partition(|line| line.contains(MIGRATION));
+        records.into_iter().partition(|line| line.contains(MIGRATING_GROUP_KEY_PATTERN));
     migration.retain(|line| !line.contains(UNRELEASED_STATE));
     migration.sort_by(|a, b| record_type(a).cmp(&record_type(b)));
     records.append(&mut migration);
@@ -85,7 +86,7 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
 
 /// A substring that identifies the record keys of the group named `migrating`. It omits the field name, because the
 /// group ID field has different names in different record types.
-const MIGRATION: &str = ":\"migrating\"";
+const MIGRATING_GROUP_KEY_PATTERN: &str = ":\"migrating\"";
 
 /// `UNRELEASED_PARTITIONS` in a member's current assignment.
 const UNRELEASED_STATE: &str = "\"state\":2";
@@ -183,10 +184,10 @@ fn run_groups_tool(java: &mut Java, address: &str, args: &[&str]) -> Result<Stri
 
 /// Tests `kafka-consumer-groups`: list, describe, reset-offsets, delete-offsets and delete.
 pub(super) fn consumer_groups_tool(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = groups::plan(context)?.start(context)?;
-    context.java(|java| {
-        java.peer(&["create", &node.address, "t", "2", "1"])?;
-        java.peer(&["produce-rich", &node.address, "t", "2", "1000", "none"])
+    let node = groups::fast_rebalance_config(context)?.start(context)?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &node.address, "t", "2", "1"])?;
+        java.run_peer_command(&["produce-rich", &node.address, "t", "2", "1000", "none"])
     })?;
     for (flavour, group_type, assignor) in
         [("java-range", "Classic", "range"), ("java-consumer", "Consumer", "uniform")]
@@ -204,12 +205,12 @@ fn check_tool_with_client(
     kind: [&str; 2],
 ) -> Result<(), TestError> {
     let [group_type, assignor] = kind;
-    let member = Member::start(context, &java(flavour), (at, "readers", "t"), 1, &[])?;
+    let member = Member::start(context, &java_variant(flavour), (at, "readers", "t"), 1, &[])?;
     let ends = [(0, 500), (1, 500)].into();
     member.wait_until(context, "a commit of the end offsets", |lines| {
         crate::members::has_committed_to_end(lines, &ends).then_some(())
     })?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         let listed = run_groups_tool(java, at, &["--list", "--state", "--type"])?;
         ensure(listed.lines().any(|line| split_words(line) == ["readers", group_type, "Stable"]), || listed.clone())?;
         ensure(
@@ -231,7 +232,7 @@ fn check_tool_with_client(
         ensure_contains(&format!("{}{}", output.stdout, output.stderr), &["is inactive", "Stable"])
     })?;
     member.leave(context)?;
-    context.java(|java| check_offset_resets(java, at))
+    context.with_shared_jvm(|java| check_offset_resets(java, at))
 }
 
 pub(super) fn split_words(line: &str) -> Vec<&str> {

@@ -2,17 +2,17 @@
 //! retains.
 
 use crate::members::{
-    ClientVariant, Member, PartitionEndOffsets, check_group, client_variants, has_committed_to_end, java,
+    ClientVariant, Member, PartitionEndOffsets, check_group, client_variants, has_committed_to_end, java_variant,
     partitions_read,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::now;
 use conformance::wire;
 
 const TOPIC: &str = "load";
-const PARTITIONS: usize = 6;
+const PARTITION_COUNT: usize = 6;
 /// The load in records per second, slow enough for an interpreted client on a busy machine.
 const RECORDS_PER_SECOND: &str = "1000";
 /// The number of times that the node is killed, each while a member is joining.
@@ -22,8 +22,8 @@ const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
 /// Returns a broker configuration in which groups form quickly, and in which KIP-848 members have the same short
 /// session timeout as classic members.
-pub(super) fn plan(context: &ScenarioContext<'_>) -> Result<Plan, TestError> {
-    let plan = context.plan()?;
+pub(super) fn fast_rebalance_config(context: &ScenarioContext<'_>) -> Result<LaunchConfig, TestError> {
+    let plan = context.launch_config()?;
     Ok([
         ("group.initial.rebalance.delay.ms", "100"),
         ("offsets.topic.num.partitions", "5"),
@@ -43,16 +43,17 @@ pub(super) fn supports_consumer_protocol(node: &Node) -> Result<bool, TestError>
 }
 
 fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
-    context.java(|java| {
-        java.peer(&["create", &node.address, TOPIC, &PARTITIONS.to_string(), "1"])?;
-        java.peer(&["load-start", &node.address, TOPIC, &PARTITIONS.to_string(), RECORDS_PER_SECOND]).map(|_| ())
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_peer_command(&["load-start", &node.address, TOPIC, &PARTITION_COUNT.to_string(), RECORDS_PER_SECOND])
+            .map(|_| ())
     })
 }
 
 /// Stops the load and returns each partition's end offset.
 fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOffsets, TestError> {
-    let output = context.java(|java| {
-        let stopped = java.peer(&["load-stop"])?;
+    let output = context.with_shared_jvm(|java| {
+        let stopped = java.run_peer_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
         java.run_tool("GetOffsetShell", &["--bootstrap-server", &node.address, "--topic", TOPIC, "--time", "latest"])
     })?;
@@ -61,7 +62,9 @@ fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOf
         Some((partition.parse().ok()?, end.parse().ok()?))
     };
     let ends: PartitionEndOffsets = output.lines().filter_map(end).collect();
-    ensure(ends.len() == PARTITIONS, || format!("expected the end offsets of {PARTITIONS} partitions: {output}"))?;
+    ensure(ends.len() == PARTITION_COUNT, || {
+        format!("expected the end offsets of {PARTITION_COUNT} partitions: {output}")
+    })?;
     Ok(ends)
 }
 
@@ -109,11 +112,11 @@ impl Group {
 /// For each client library, three members join a group one after another; then one member leaves and another crashes.
 /// Each group must still read all records.
 pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = plan(context)?.start(context)?;
+    let node = fast_rebalance_config(context)?.start(context)?;
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
     start_load(context, &node)?;
-    for (index, partitions) in [(0, PARTITIONS), (1, 1), (2, 1)] {
+    for (index, partitions) in [(0, PARTITION_COUNT), (1, 1), (2, 1)] {
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
         groups.iter().try_for_each(|group| group.await_reads(context, index, 0, partitions))?;
     }
@@ -125,7 +128,7 @@ pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestEr
     let left_at = now();
     for group in &groups {
         let mark = group.members[2].line_count(context)?;
-        group.await_reads(context, 2, mark, PARTITIONS)?;
+        group.await_reads(context, 2, mark, PARTITION_COUNT)?;
     }
     let elapsed = now() - left_at;
     let ends = end_load(context, &node)?;
@@ -150,7 +153,7 @@ pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestEr
 
 /// Kills the node while members join and commit. Groups must continue, and committed offsets must never go backward.
 pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = plan(context)?;
+    let plan = fast_rebalance_config(context)?;
     let mut node = plan.start(context)?;
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
@@ -159,7 +162,9 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
         // Vary the number of acknowledgements to wait for, so that the kill occurs before, during or after the
         // rebalance that the new member triggered.
-        context.java(|java| java.peer(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"]))?;
+        context.with_shared_jvm(|java| {
+            java.run_peer_command(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"])
+        })?;
         node.kill()?;
         node = plan.start(context)?;
         for group in &groups {
@@ -172,7 +177,7 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         let leaving = group.members.iter().rev().skip(1);
         leaving.into_iter().try_for_each(|member| member.leave(context))?;
         let (last, group_id) = (&group.members[KILL_COUNT - 1], group.variant.name);
-        let committed = || committed(context, &node.address, group_id);
+        let committed = || committed_offsets(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
             ensure(now() < until, || format!("{group_id} did not commit the end offsets {ends:?}"))?;
@@ -189,17 +194,17 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
 /// load. The group is upgraded when the first KIP-848 member joins and downgraded when the last one leaves. One member
 /// crashes between the upgrade and the downgrade.
 pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = plan(context)?.start(context)?;
+    let node = fast_rebalance_config(context)?.start(context)?;
     let all = client_variants(context, true)?;
     let flavour = |name: &str| all.iter().find(|flavour| flavour.name == name).cloned();
     let Some(confluent) = flavour("confluent-consumer") else {
         return Err(TestError::Skipped("confluent-kafka is not available".to_owned()));
     };
     start_load(context, &node)?;
-    let mut group = Group::new(java("java-range"));
+    let mut group = Group::new(java_variant("java-range"));
     group.join(context, &node)?;
-    group.await_reads(context, 0, 0, PARTITIONS)?;
-    for (index, joins) in [(1, java("java-consumer")), (2, confluent)] {
+    group.await_reads(context, 0, 0, PARTITION_COUNT)?;
+    for (index, joins) in [(1, java_variant("java-consumer")), (2, confluent)] {
         let mark = group.members[0].line_count(context)?;
         let at = (node.address.as_str(), group.variant.name, TOPIC);
         group.members.push(Member::start(context, &joins, at, u32::try_from(index).unwrap_or(0) + 1, &[])?);
@@ -213,7 +218,7 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
     group.await_reads(context, 2, mark, 3)?;
     let mark = group.members[0].line_count(context)?;
     group.members[2].leave(context).context("the last KIP-848 member leaves")?;
-    group.await_reads(context, 0, mark, PARTITIONS)?;
+    group.await_reads(context, 0, mark, PARTITION_COUNT)?;
     let listed = groups_of_type(context, &node.address, "classic")?;
     ensure(listed.contains(group.variant.name), || format!("the group is not listed as a classic group: {listed}"))?;
     let ends = end_load(context, &node)?;
@@ -228,21 +233,21 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
 
 fn groups_of_type(context: &ScenarioContext<'_>, address: &str, kind: &str) -> Result<String, TestError> {
     let args = ["--bootstrap-server", address, "--list", "--type", kind];
-    context.java(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))
+    context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))
 }
 
 /// Switches the data directory to Kafka and back while KIP-848 members are running. Each broker recovers the
 /// assignments from the log, so the members must keep their partitions and continue reading.
 pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let first = plan(context)?;
+    let first = fast_rebalance_config(context)?;
     // The first start formats the directory. After that, the node uses the ports that both brokers share.
     first.start(context)?.stop()?;
     let first = first.with_config_file();
     let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { BrokerKind::Thalweg };
     let mut node = first.start(context)?;
     start_load(context, &node)?;
-    let mut group = Group::new(java("java-consumer"));
-    for (index, partitions) in [(0, PARTITIONS), (1, 1)] {
+    let mut group = Group::new(java_variant("java-consumer"));
+    for (index, partitions) in [(0, PARTITION_COUNT), (1, 1)] {
         group.join(context, &node)?;
         group.await_reads(context, index, 0, partitions)?;
     }
@@ -251,7 +256,7 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
         node.stop()?;
         node = first.migrated_to(kind).start(context).context(format!("{kind:?} takes over"))?;
         for (index, mark) in marks.into_iter().enumerate() {
-            group.await_reads(context, index, mark, PARTITIONS / 2)?;
+            group.await_reads(context, index, mark, PARTITION_COUNT / 2)?;
             let since = group.members[index].lines().split_off(mark);
             let noticed = ["lost", "revoked", "assigned"].map(|kind| lines_of_kind(&since, kind).len());
             ensure(noticed == [0; 3], || {
@@ -281,10 +286,10 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
 /// A static member regains its assignment without a rebalance (KIP-345), a cooperative member revokes only the
 /// partitions that move (KIP-429), and every client can seek to a timestamp.
 pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = plan(context)?.start(context)?;
-    context.java(|java| {
-        java.peer(&["create", &node.address, TOPIC, &PARTITIONS.to_string(), "1"])?;
-        java.peer(&["produce-rich", &node.address, TOPIC, &PARTITIONS.to_string(), "1200", "none"])
+    let node = fast_rebalance_config(context)?.start(context)?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_peer_command(&["produce-rich", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1200", "none"])
     })?;
     check_static_member(context, &node)?;
     check_cooperative_member(context, &node)?;
@@ -299,7 +304,7 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
             has_committed_to_end(lines, &ends).then_some(())
         })?;
         let lines = member.lines();
-        for partition in 0..PARTITIONS {
+        for partition in 0..PARTITION_COUNT {
             let first = lines.iter().find(|line| line.starts_with(&format!("read {partition} ")));
             ensure(first.is_some_and(|line| line.starts_with(&format!("read {partition} 100 "))), || {
                 format!("{}: the first read of partition {partition} is {first:?}, expected offset 100", flavour.name)
@@ -319,23 +324,24 @@ fn lines_of_kind<'a>(lines: &'a [String], kind: &str) -> Vec<&'a str> {
 
 fn check_static_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
     let at = (node.address.as_str(), "static", TOPIC);
-    let start = |number: u32, instance: &str| Member::start(context, &java("java-range"), at, number, &[instance]);
+    let start =
+        |number: u32, instance: &str| Member::start(context, &java_variant("java-range"), at, number, &[instance]);
     let has = |member: &Member, mark: usize, count: usize| {
         member.wait_until(context, &format!("{count} partitions"), |lines| {
             (lines_of_kind(&lines[mark..], "assigned").len() == count).then_some(())
         })
     };
     let stays = start(1, "group.instance.id=stays")?;
-    has(&stays, 0, PARTITIONS)?;
+    has(&stays, 0, PARTITION_COUNT)?;
     let mark = stays.line_count(context)?;
     let leaver = start(2, "group.instance.id=goes")?;
-    has(&leaver, 0, PARTITIONS / 2)?;
-    has(&stays, mark, PARTITIONS / 2)?;
+    has(&leaver, 0, PARTITION_COUNT / 2)?;
+    has(&stays, mark, PARTITION_COUNT / 2)?;
     let mark = stays.line_count(context)?;
     // The client sends no LeaveGroup for a static member.
     leaver.leave(context)?;
     let back = start(3, "group.instance.id=goes")?;
-    has(&back, 0, PARTITIONS / 2)?;
+    has(&back, 0, PARTITION_COUNT / 2)?;
     ensure(lines_of_kind(&back.lines(), "assigned") == lines_of_kind(&leaver.lines(), "assigned"), || {
         format!("the static member had {:?} and rejoined with {:?}", leaver.lines(), back.lines())
     })?;
@@ -352,24 +358,28 @@ fn check_static_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(),
 
 fn check_cooperative_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
     let at = (node.address.as_str(), "cooperative", TOPIC);
-    let first = Member::start(context, &java("java-cooperative"), at, 1, &[])?;
+    let first = Member::start(context, &java_variant("java-cooperative"), at, 1, &[])?;
     let count = |kind: &'static str, expected: usize| {
         move |lines: &[String]| (lines_of_kind(lines, kind).len() == expected).then_some(())
     };
-    first.wait_until(context, "all partitions", count("assigned", PARTITIONS))?;
-    let second = Member::start(context, &java("java-cooperative"), at, 2, &[])?;
-    second.wait_until(context, "half of the partitions", count("assigned", PARTITIONS / 2))?;
-    first.wait_until(context, "half of the partitions to be revoked", count("revoked", PARTITIONS / 2))?;
+    first.wait_until(context, "all partitions", count("assigned", PARTITION_COUNT))?;
+    let second = Member::start(context, &java_variant("java-cooperative"), at, 2, &[])?;
+    second.wait_until(context, "half of the partitions", count("assigned", PARTITION_COUNT / 2))?;
+    first.wait_until(context, "half of the partitions to be revoked", count("revoked", PARTITION_COUNT / 2))?;
     first.line_count(context)?;
-    ensure(lines_of_kind(&first.lines(), "assigned").len() == PARTITIONS, || format!("{:?}", first.lines()))?;
+    ensure(lines_of_kind(&first.lines(), "assigned").len() == PARTITION_COUNT, || format!("{:?}", first.lines()))?;
     second.leave(context)?;
     first.leave(context)
 }
 
 /// Returns a group's committed offsets as reported by `kafka-consumer-groups`.
-fn committed(context: &ScenarioContext<'_>, address: &str, group: &str) -> Result<PartitionEndOffsets, TestError> {
+fn committed_offsets(
+    context: &ScenarioContext<'_>,
+    address: &str,
+    group: &str,
+) -> Result<PartitionEndOffsets, TestError> {
     let args = ["--bootstrap-server", address, "--describe", "--offsets", "--group", group];
-    let output = context.java(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))?;
+    let output = context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))?;
     let offset = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let at = words.iter().position(|word| *word == TOPIC)?;

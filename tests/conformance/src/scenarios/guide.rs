@@ -7,9 +7,9 @@ mod queries;
 use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
-use conformance::guide::{Block, Numbers, check_output, code_blocks};
+use conformance::guide::{CodeBlock, NumberMatching, check_output, code_blocks};
 use conformance::harness::{ScenarioContext, workspace_root};
-use conformance::java::{FAST_STARTUP_FLAGS, java};
+use conformance::java::{FAST_STARTUP_FLAGS, java_command};
 use conformance::node::BrokerKind;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::cell::RefCell;
@@ -42,9 +42,9 @@ const PAGES: [&str; 17] = [
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
 /// A page that runs its own node, starting at its `sh node` block.
-const SECURITY: &str = "security.md";
+const SECURITY_PAGE: &str = "security.md";
 /// A page whose commands are for three machines.
-const CLUSTER: &str = "cluster.md";
+const CLUSTER_PAGE: &str = "cluster.md";
 /// The code block types in the guide whose commands need a machine of their own. `cargo xtask package --try` runs these
 /// blocks on a fresh Debian system.
 const DEDICATED_HOST_BLOCKS: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
@@ -52,7 +52,7 @@ const DEDICATED_HOST_BLOCKS: [&str; 3] = ["sh debian", "sh upgrade", "sh source"
 const DISPLAY_ONLY_BLOCKS: [&str; 3] = ["text", "properties", "csharp"];
 
 /// Runs the guide's commands as a reader would, replacing the addresses in the pages with those of the test node.
-struct Reader<'s> {
+struct GuideRunner<'s> {
     ctx: &'s ScenarioContext<'s>,
     path: String,
     address: String,
@@ -94,7 +94,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     let node = ChildProcess::start(&mut command, &ctx.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let reader = Reader { ctx, path, address, metrics, registry, proxy, sql, last_output: RefCell::default() };
+    let reader = GuideRunner { ctx, path, address, metrics, registry, proxy, sql, last_output: RefCell::default() };
     for page in PAGES {
         for block in code_blocks(page)? {
             reader.run_block(&block).map_err(|error| error.context(&block.location))?;
@@ -116,9 +116,9 @@ pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Resul
     let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let port = ctx.port().to_string();
+    let port = ctx.reserve_port().to_string();
     let (address, none) = (format!("localhost:{port}"), String::new);
-    let reader = Reader {
+    let reader = GuideRunner {
         ctx,
         path,
         address,
@@ -129,9 +129,9 @@ pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Resul
         last_output: RefCell::default(),
     };
     let mut node = None;
-    for block in code_blocks(SECURITY)? {
+    for block in code_blocks(SECURITY_PAGE)? {
         match block.info_string.as_str() {
-            "sh node" => node = Some(reader.start(&block.text).map_err(|error| error.context(&block.location))?),
+            "sh node" => node = Some(reader.spawn_shell(&block.text).map_err(|error| error.context(&block.location))?),
             _ => reader.run_block(&block).map_err(|error| error.context(&block.location))?,
         }
         let dir = ctx.path("security");
@@ -142,7 +142,7 @@ pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Resul
             }
         }
     }
-    let node = node.ok_or_else(|| TestError::Failed(format!("{SECURITY} starts no node")))?;
+    let node = node.ok_or_else(|| TestError::Failed(format!("{SECURITY_PAGE} starts no node")))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the node exited with {status}"))
 }
@@ -158,8 +158,8 @@ fn check_all_pages_covered() -> Result<(), TestError> {
             continue;
         }
         if !PAGES.contains(&&*name)
-            && name != SECURITY
-            && name != CLUSTER
+            && name != SECURITY_PAGE
+            && name != CLUSTER_PAGE
             && code_blocks(&name)?.iter().any(|block| block.info_string.starts_with("sh"))
         {
             others.insert(name);
@@ -168,8 +168,8 @@ fn check_all_pages_covered() -> Result<(), TestError> {
     ensure(others.is_empty(), || format!("pages with commands that no test runs: {others:?}"))
 }
 
-impl Reader<'_> {
-    fn run_block(&self, block: &Block) -> Result<(), TestError> {
+impl GuideRunner<'_> {
+    fn run_block(&self, block: &CodeBlock) -> Result<(), TestError> {
         let text = block.text.replace("localhost:9092", &self.address).replace("127.0.0.1:9404", &self.metrics);
         let text = text.replace("127.0.0.1:8081", &self.registry).replace("127.0.0.1:8082", &self.proxy);
         let text = text.replace("127.0.0.1:8088", &self.sql);
@@ -177,18 +177,18 @@ impl Reader<'_> {
         match kind {
             "sh" => self.run_shell(&text).map(drop),
             "sql" => self.run_shell(&format!("thalweg sql <<'END'\n{text}END\n")).map(drop),
-            "text output" => check_output(&text, &self.last_output.borrow(), Numbers::Exact),
-            "text output varies" => check_output(&text, &self.last_output.borrow(), Numbers::Any),
+            "text output" => check_output(&text, &self.last_output.borrow(), NumberMatching::Exact),
+            "text output varies" => check_output(&text, &self.last_output.borrow(), NumberMatching::Any),
             "sh here" => self.start_and_stop_node(&text),
             "java" => self.run_sample_program(kind, external_tools::kafka_jars(), |jars| {
-                let file = self.write("Rides.java", &text)?;
-                let mut command = java(jars, None, FAST_STARTUP_FLAGS);
+                let file = self.write_file("Rides.java", &text)?;
+                let mut command = java_command(jars, None, FAST_STARTUP_FLAGS);
                 command.arg(file);
                 Ok(command)
             }),
-            "python" => self.run_sample_program(kind, external_tools::python(), |python| {
+            "python" => self.run_sample_program(kind, external_tools::python_with_clients(), |python| {
                 let mut command = Command::new(python);
-                command.arg(self.write("rides.py", &text)?);
+                command.arg(self.write_file("rides.py", &text)?);
                 Ok(command)
             }),
             "go" => self.run_sample_program(kind, external_tools::go_binary("franz"), |_| {
@@ -196,7 +196,7 @@ impl Reader<'_> {
                 for name in ["go.mod", "go.sum"] {
                     std::fs::copy(manifests.join(name), self.ctx.path(name)).context(name)?;
                 }
-                let file = self.write("rides.go", &text)?;
+                let file = self.write_file("rides.go", &text)?;
                 let mut command = Command::new("go");
                 command.args(["run", "-mod=mod"]).args(external_tools::GO_FLAGS).arg(file);
                 Ok(command)
@@ -214,27 +214,27 @@ impl Reader<'_> {
         }
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<PathBuf, TestError> {
+    fn write_file(&self, name: &str, text: &str) -> Result<PathBuf, TestError> {
         let path = self.ctx.path(name);
         std::fs::write(&path, text).context(path.display())?;
         Ok(path)
     }
 
-    fn command(&self, mut command: Command) -> Command {
+    fn with_dir_and_env(&self, mut command: Command) -> Command {
         command.current_dir(&self.ctx.dir).env("PATH", &self.path).env("THALWEG_BOOTSTRAP", &self.address);
         command
     }
 
     fn run_shell(&self, text: &str) -> Result<String, TestError> {
-        let output = run(&mut self.command(strict_shell(text)), CLIENT_DEADLINE)?;
+        let output = run(&mut self.with_dir_and_env(strict_shell(text)), CLIENT_DEADLINE)?;
         self.last_output.replace(format!("{}\n{}", output.stdout_text(), output.stderr));
         Ok(output.stdout_text())
     }
 
-    fn start(&self, text: &str) -> Result<ChildProcess, TestError> {
+    fn spawn_shell(&self, text: &str) -> Result<ChildProcess, TestError> {
         let mut shell = Command::new("bash");
         shell.args(["-c", &format!("exec {text}")]);
-        let node = ChildProcess::start(&mut self.command(shell), &self.ctx.path("own.log"))?;
+        let node = ChildProcess::start(&mut self.with_dir_and_env(shell), &self.ctx.path("own.log"))?;
         node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
         Ok(node)
     }
@@ -242,7 +242,7 @@ impl Reader<'_> {
     /// Starts and stops the reader's own node, on a free port.
     fn start_and_stop_node(&self, text: &str) -> Result<(), TestError> {
         let text = text.trim().trim_start_matches("./");
-        let node = self.start(&format!("{text} --listen 127.0.0.1:0"))?;
+        let node = self.spawn_shell(&format!("{text} --listen 127.0.0.1:0"))?;
         let status = node.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))
     }
@@ -254,8 +254,8 @@ impl Reader<'_> {
         peer: Result<PathBuf, TestError>,
         command: impl FnOnce(&Path) -> Result<Command, TestError>,
     ) -> Result<(), TestError> {
-        let Some(peer) = self.ctx.peer(language, peer)? else { return Ok(()) };
-        let output = run(&mut self.command(command(&peer)?), CLIENT_DEADLINE)?.stdout_text();
+        let Some(peer) = self.ctx.tool_or_skip(language, peer)? else { return Ok(()) };
+        let output = run(&mut self.with_dir_and_env(command(&peer)?), CLIENT_DEADLINE)?.stdout_text();
         ensure(output.contains("Lagos") && output.contains("120"), || {
             format!("the sample program did not print the ride: {output}")
         })

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The number of producers that keep writing log output in the shared JVM, like clients that a failed scenario left
 /// behind.
-const CLIENTS: usize = 12;
+const NOISY_PRODUCER_COUNT: usize = 12;
 /// The number of commands to send while the producers are logging. Before the fix, 120 commands were enough to make
 /// client log output appear in a response.
 const COMMAND_COUNT: usize = 1_500;
@@ -17,9 +17,10 @@ const COMMAND_COUNT: usize = 1_500;
 /// Starts a dozen producers in the shared JVM that log every failed attempt to reach a broker. Each command sent
 /// meanwhile must get its own response, with none of the producers' log output in it.
 pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let dead_address = format!("127.0.0.1:{}", context.port());
-    context.java(|java| {
-        (0..CLIENTS).try_for_each(|_| java.peer(&["load-start", &dead_address, "none", "1"]).map(drop))?;
+    let dead_address = format!("127.0.0.1:{}", context.reserve_port());
+    context.with_shared_jvm(|java| {
+        (0..NOISY_PRODUCER_COUNT)
+            .try_for_each(|_| java.run_peer_command(&["load-start", &dead_address, "none", "1"]).map(drop))?;
         for number in 0..COMMAND_COUNT {
             let question = format!("question-{number}");
             let response = java.run_command(&[&question], CLIENT_DEADLINE)?;
@@ -34,7 +35,9 @@ pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Re
     let left = context.harness.terminate_leaked(Duration::ZERO)?;
     let producers =
         left.iter().filter(|one| one.contains("`load-start") && one.contains("kafka-producer-network-thread"));
-    ensure(producers.count() == CLIENTS, || format!("expected {CLIENTS} leaked producers, found: {left:?}"))
+    ensure(producers.count() == NOISY_PRODUCER_COUNT, || {
+        format!("expected {NOISY_PRODUCER_COUNT} leaked producers, found: {left:?}")
+    })
 }
 
 /// An orphaned process and a client in the shared JVM are both detected, reported and stopped.
@@ -44,8 +47,9 @@ pub(super) fn leaks_are_detected(context: &ScenarioContext<'_>) -> Result<(), Te
     let parent = ChildProcess::start(&mut parent, &context.path("parent.log"))?;
     let orphan = parent.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("orphan ").map(str::to_owned))?;
     parent.kill()?;
-    let dead_address = format!("127.0.0.1:{}", context.port());
-    context.java(|java| java.peer(&["member-start", "lonely", &dead_address, "group", "none"]))?;
+    let dead_address = format!("127.0.0.1:{}", context.reserve_port());
+    context
+        .with_shared_jvm(|java| java.run_peer_command(&["member-start", "lonely", &dead_address, "group", "none"]))?;
     let left = context.harness.terminate_leaked(Duration::ZERO)?;
     let is_named = |words: [&str; 2]| left.iter().any(|one| words.iter().all(|word| one.contains(word)));
     ensure(is_named([&orphan, "cat /dev/zero"]) && is_named(["java `member-start lonely", "with [member"]), || {

@@ -77,10 +77,10 @@ pub(super) fn user_configs() -> [String; 8] {
 }
 
 /// A content type and a body.
-type TypedBody = Option<(&'static str, &'static str)>;
+type ContentTypeAndBody = Option<(&'static str, &'static str)>;
 
 /// Console requests: the user, path, body and expected status.
-const CONSOLE_REQUESTS: [(&str, &str, TypedBody, &str); 7] = [
+const CONSOLE_REQUESTS: [(&str, &str, ContentTypeAndBody, &str); 7] = [
     ("", "/topics", None, "200"),
     ("", "/api/topics", None, "401"),
     ("alice:wrong", "/api/topics", None, "401"),
@@ -121,7 +121,7 @@ fn pem_store_configs(store: &str, file: &Path) -> String {
 
 /// Connects to the Postgres port over TLS as a user who has no password there, and expects authentication to fail.
 fn check_postgres_auth_fails(context: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), TestError> {
-    let Some(psql) = context.peer("psql", external_tools::psql())? else { return Ok(()) };
+    let Some(psql) = context.tool_or_skip("psql", external_tools::psql_binary())? else { return Ok(()) };
     let mut psql = Command::new(psql);
     psql.args(["-h", "localhost", "-p", &port.to_string(), "-U", "alice", "-c", "SELECT 1"]);
     psql.env("PGPASSWORD", "ali").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", ca);
@@ -139,7 +139,7 @@ fn start_secure_node(
     let mut command = Command::new(thalweg_binary(context)?);
     let [registry, proxy, console] = services;
     command.args(["server", "--data", "data", "--schema-registry", registry, "--rest-proxy", proxy]);
-    command.args(["--sql", &format!("https://localhost:{}", context.port())]);
+    command.args(["--sql", &format!("https://localhost:{}", context.reserve_port())]);
     command.args(["--postgres", &format!("localhost:{postgres}")]);
     command.args(["--console", console]);
     for config in pem_store_configs("keystore", key).lines().chain(pem_store_configs("truststore", ca).lines()) {
@@ -172,7 +172,7 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
     let exe = thalweg_binary(context)?;
-    let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", context.port()));
+    let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", context.reserve_port()));
     let [certs_dir, others] = ["papers", "others"].map(|name| context.path(name));
     for dir in [&certs_dir, &others] {
         let mut init = Command::new(&exe);
@@ -181,7 +181,7 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     let (ca, key) = (certs_dir.join("ca.pem"), certs_dir.join("node-1.pem"));
     let token = format!("Bearer {}", create_key_and_token(&context.path("keys.json"))?);
     let forged = format!("Bearer {}", create_key_and_token(&context.path("forged.json"))?);
-    let postgres = context.port();
+    let postgres = context.reserve_port();
     let (node, address) = start_secure_node(context, [&registry, &proxy, &console], postgres, (&ca, &key))?;
     check_postgres_auth_fails(context, postgres, &ca)?;
     let admin = context.path("admin.properties");
@@ -265,7 +265,7 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
         run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE).map(|output| output.stdout_text())
     };
     run(Command::new(&exe).args(["topic", "create", "rides", "-p", "1", "-b", &address]), CLIENT_DEADLINE)?;
-    let clusters = json(curl(&[&format!("http://{proxy}/v3/clusters")])?.as_bytes())?;
+    let clusters = parse_json(curl(&[&format!("http://{proxy}/v3/clusters")])?.as_bytes())?;
     let cluster = clusters["data"][0]["cluster_id"].as_str().unwrap_or_default().to_owned();
     let topic = format!("http://{proxy}/v3/clusters/{cluster}/topics/rides/records");
     let send = |value: &str| {
@@ -307,7 +307,7 @@ fn check_openapi_documents(
     registry: &str,
     (proxy, cluster): (&str, &str),
 ) -> Result<(), TestError> {
-    let python = external_tools::python()?;
+    let python = external_tools::python_with_clients()?;
     for address in [registry, proxy] {
         let path = context.path("openapi.json");
         run(
@@ -318,7 +318,7 @@ fn check_openapi_documents(
             .context(format!("validating the OpenAPI document of {address}"))?;
     }
     let document = std::fs::read(context.path("openapi.json")).context("reading the proxy's OpenAPI document")?;
-    let document = json(&document)?;
+    let document = parse_json(&document)?;
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
         for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
             if path.ends_with("/records") && method == "GET" && path.starts_with("/v3") {
@@ -337,6 +337,6 @@ fn check_openapi_documents(
     Ok(())
 }
 
-fn json(text: &[u8]) -> Result<Value, TestError> {
+fn parse_json(text: &[u8]) -> Result<Value, TestError> {
     serde_json::from_slice(text).map_err(std::io::Error::from).context("parsing the response as JSON")
 }

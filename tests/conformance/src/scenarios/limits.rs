@@ -24,8 +24,8 @@ fn text_file(context: &ScenarioContext<'_>, name: &str, bytes: u64) -> Result<Pa
 
 /// A batch larger than the fetch size limit is still returned. Otherwise a consumer would be stuck forever.
 pub(super) fn batch_larger_than_fetch_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let binary = external_tools::kcat()?;
-    let node = context.plan()?.start(context)?;
+    let binary = external_tools::kcat_binary()?;
+    let node = context.launch_config()?.start(context)?;
     let file = text_file(context, "lines.txt", 300_000)?;
     let produce = ["-P", "-z", "gzip", "-X", "linger.ms=100", "-l", &file.display().to_string()];
     run(&mut kcat_command(&binary, &node.address, "t", &produce), CLIENT_DEADLINE)?;
@@ -39,7 +39,7 @@ pub(super) fn batch_larger_than_fetch_limit(context: &ScenarioContext<'_>) -> Re
 /// A node limited to 500 open files must shut down cleanly with 150 partitions that have unflushed data. Each partition
 /// has several files, so the node must flush a few partitions at a time.
 pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let (binary, thalweg) = (external_tools::kcat()?, external_tools::thalweg()?);
+    let (binary, thalweg) = (external_tools::kcat_binary()?, external_tools::thalweg_binary()?);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 500; exec \"$0\" \"$@\""]).arg(&thalweg);
     command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(context.path("data"));
@@ -57,8 +57,8 @@ pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Resul
 
 /// A fetch at the log end offset with a maximum wait of several minutes must return as soon as a record arrives.
 pub(super) fn long_poll_fetch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let binary = external_tools::kcat()?;
-    let node = context.plan()?.start(context)?;
+    let binary = external_tools::kcat_binary()?;
+    let node = context.launch_config()?.start(context)?;
     let first = context.path("first.txt");
     std::fs::write(&first, "first\n").context(first.display())?;
     let produce = |file: &Path| {
@@ -87,13 +87,13 @@ pub(super) fn long_poll_fetch(context: &ScenarioContext<'_>) -> Result<(), TestE
 
 /// A large batch is rejected or accepted according to the topic's `max.message.bytes`.
 pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let binary = external_tools::kcat()?;
-    let node = context.plan()?.start(context)?;
+    let binary = external_tools::kcat_binary()?;
+    let node = context.launch_config()?.start(context)?;
     let large = context.path("large.txt");
     std::fs::write(&large, "x".repeat(2_000_000)).context(large.display())?;
-    context.java(|java| {
-        java.peer(&["create", &node.address, "small", "1", "1"])?;
-        java.peer(&["create", &node.address, "large", "1", "1", "max.message.bytes=4194304"])
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &node.address, "small", "1", "1"])?;
+        java.run_peer_command(&["create", &node.address, "large", "1", "1", "max.message.bytes=4194304"])
     })?;
     let produce = ["-P", "-z", "none", "-X", "message.max.bytes=4000000", &large.display().to_string()];
     let output = run_unchecked(&mut kcat_command(&binary, &node.address, "small", &produce), CLIENT_DEADLINE)?;
@@ -110,7 +110,7 @@ pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestE
 /// `connections.max.idle.ms` closes an idle connection but not an active one.
 pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let idle_max = Duration::from_secs(2);
-    let node = context.plan()?.with_config("connections.max.idle.ms", "2000").start(context)?;
+    let node = context.launch_config()?.with_config("connections.max.idle.ms", "2000").start(context)?;
     let (mut idle, mut busy) = (connect(&node.address)?, connect(&node.address)?);
     api_versions(&mut idle)?;
     let pause = Duration::from_millis(300);
@@ -133,7 +133,7 @@ pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), Test
 
 /// `max.connections.per.ip` rejects excess connections, keeps existing ones, and frees slots when connections close.
 pub(super) fn connections_per_ip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.with_config("max.connections.per.ip", "20").start(context)?;
+    let node = context.launch_config()?.with_config("max.connections.per.ip", "20").start(context)?;
     let mut open = Vec::new();
     for _ in 0..40 {
         let mut stream = connect(&node.address)?;

@@ -8,16 +8,16 @@ use conformance::error::{TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::wire;
 
 /// Verifies all records, and returns the state that both brokers must report identically: topics with partitions and
 /// configs, log offsets and group offsets.
 fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Result<(String, String), TestError> {
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         for codec in CODECS.iter().filter(|codec| **codec != "none") {
-            java.peer(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
+            java.run_peer_command(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
         }
         let server = ["--bootstrap-server", address];
         let mut topics: Vec<String> = java
@@ -29,7 +29,7 @@ fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Res
         let offsets = java.run_tool("GetOffsetShell", &[&server[..], &["--topic", "rich-.*"]].concat())?;
         let earliest =
             java.run_tool("GetOffsetShell", &[&server[..], &["--topic", "rich-.*", "--time", "-2"]].concat())?;
-        let groups = groups(java, address)?;
+        let groups = describe_groups(java, address)?;
         for expected in [
             "scripted script-a 0 4",
             "scripted Classic Empty",
@@ -52,7 +52,7 @@ fn sort_configs(line: &str) -> String {
 }
 
 /// Returns all groups with their states and committed offsets.
-fn groups(java: &mut Java, address: &str) -> Result<String, TestError> {
+fn describe_groups(java: &mut Java, address: &str) -> Result<String, TestError> {
     let server = ["--bootstrap-server", address];
     let listed = java.run_tool(GROUPS_TOOL, &[&server[..], &["--list", "--state", "--type"]].concat())?;
     let offsets = java.run_tool(GROUPS_TOOL, &[&server[..], &["--describe", "--all-groups", "--offsets"]].concat())?;
@@ -69,7 +69,7 @@ fn ensure_same_state(description: &str, before: &(String, String), after: &(Stri
 }
 
 /// Runs the first broker, then the other implementation, which also writes, and then the first broker again.
-fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(), TestError> {
+fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> Result<(), TestError> {
     let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { context.harness.target };
     let node = first.start(context)?;
     let before = verify_and_capture_state(context, &node.address)?;
@@ -78,7 +78,7 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(
     let second = first.migrated_to(other);
     let node = second.start(context).map_err(|error| error.context(format!("{other:?} takes over")))?;
     ensure_same_state("after the takeover", &before, &verify_and_capture_state(context, &node.address)?)?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         let create = [
             "--bootstrap-server",
             &node.address,
@@ -91,7 +91,7 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(
             "segment.ms=777777777",
         ];
         java.run_tool("TopicCommand", &create)?;
-        java.peer(&["produce-rich", &node.address, "second", "2", "2000", "lz4"])?;
+        java.run_peer_command(&["produce-rich", &node.address, "second", "2", "2000", "lz4"])?;
         let alter = [
             "--bootstrap-server",
             &node.address,
@@ -120,7 +120,7 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(
     ensure(after.0.contains("segment.ms=777777777") && after.0.contains("max.message.bytes=654321"), || {
         after.0.clone()
     })?;
-    context.java(|java| java.peer(&["check-rich", &node.address, "second", "2", "2000"]))?;
+    context.with_shared_jvm(|java| java.run_peer_command(&["check-rich", &node.address, "second", "2", "2000"]))?;
     node.stop()
 }
 
@@ -136,7 +136,7 @@ const FAST_SNAPSHOT_CONFIGS: [(&str, &str); 5] = [
 const FIRST_METADATA_SEGMENT: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Runs the node until the first segment of its metadata log has been deleted.
-fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &Plan) -> Result<(), TestError> {
+fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<(), TestError> {
     let node = plan.start(context)?;
     let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
     while plan.data.join(FIRST_METADATA_SEGMENT).exists() {
@@ -148,7 +148,7 @@ fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &Plan) ->
 
 /// Kafka takes over a directory that the node under test formatted automatically.
 pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+    let plan = context.launch_config()?;
     if plan.kind == BrokerKind::Kafka {
         plan.format(context, &[])?;
     }
@@ -166,17 +166,17 @@ pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) 
 /// formatted as a dynamic quorum with one voter, once with the default feature levels and once with those of an older
 /// release.
 pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    if context.harness.target == BrokerKind::Kafka && external_tools::thalweg().is_err() {
+    if context.harness.target == BrokerKind::Kafka && external_tools::thalweg_binary().is_err() {
         return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
     }
     for (further, expected) in [(&[][..], "4.4"), (&["--release-version", "4.0"], "4.0")] {
-        let ours = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
+        let ours = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
         ours.format(context, further)?;
         let node = ours.migrated_to(BrokerKind::Kafka).start(context)?;
         let address = node.address.as_str();
-        let features = context.java(|java| {
-            java.peer(&["create", address, "t", "1", "1"])?;
-            java.peer(&["produce-rich", address, "t", "1", "100", "zstd"])?;
+        let features = context.with_shared_jvm(|java| {
+            java.run_peer_command(&["create", address, "t", "1", "1"])?;
+            java.run_peer_command(&["produce-rich", address, "t", "1", "100", "zstd"])?;
             java.run_tool("FeatureCommand", &["--bootstrap-server", address, "describe"])
         })?;
         let line = features.lines().find(|line| line.contains("metadata.version")).unwrap_or_default().to_owned();
@@ -191,7 +191,7 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
 /// Formats a directory with the storage tool of the broker under test, using Kafka's command-line options, and checks
 /// that both brokers can use the directory.
 pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with_config_file();
+    let plan = context.launch_config()?.with_config_file();
     plan.format(context, &[])?;
     // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
     ensure(plan.format(context, &[]).is_err(), || "formatting an already formatted directory succeeded".to_owned())?;
@@ -202,7 +202,7 @@ pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestEr
 
 /// Takes over a directory created by `kafka-storage format --standalone` and filled by Kafka.
 pub(super) fn starts_on_kafka_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan_for(BrokerKind::Kafka)?;
+    let plan = context.launch_config_for(BrokerKind::Kafka)?;
     plan.format(context, &[])?;
     let plan = disk::populate_log_dir(context, plan)?;
     migrate_and_roll_back(context, plan)

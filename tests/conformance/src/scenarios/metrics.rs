@@ -1,6 +1,6 @@
 //! Tests the opt-in HTTP listener: metrics, health checks, and hostile clients (S49).
 
-use crate::members::{Member, PartitionEndOffsets, has_committed_to_end, java};
+use crate::members::{Member, PartitionEndOffsets, has_committed_to_end, java_variant};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -14,7 +14,7 @@ use std::net::TcpStream;
 const HALF_OPEN_CONNECTIONS: usize = 100;
 
 /// Sends a GET request and returns the status line and body.
-pub(super) fn get(address: &str, path: &str) -> Result<(String, String), TestError> {
+pub(super) fn http_get(address: &str, path: &str) -> Result<(String, String), TestError> {
     let mut stream = connect(address)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).context(path)?;
@@ -34,7 +34,7 @@ pub(super) fn sum_samples(text: &str, filter: &[&str]) -> f64 {
 fn await_metrics(address: &str, description: &str, filter: impl Fn(&str) -> bool) -> Result<String, TestError> {
     let until = now() + CLIENT_DEADLINE;
     loop {
-        let (_, text) = get(address, "/metrics")?;
+        let (_, text) = http_get(address, "/metrics")?;
         if filter(&text) {
             return Ok(text);
         }
@@ -44,7 +44,7 @@ fn await_metrics(address: &str, description: &str, filter: impl Fn(&str) -> bool
 
 /// Reserves an address for a node's HTTP listener.
 pub(super) fn reserve_address(context: &ScenarioContext<'_>) -> Result<String, TestError> {
-    Ok(format!("127.0.0.1:{}", context.port()))
+    Ok(format!("127.0.0.1:{}", context.reserve_port()))
 }
 
 fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -58,16 +58,17 @@ fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
 pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = super::groups::plan(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
-    context.java(|java| {
-        java.peer(&["create", &node.address, "t", "2", "1"])?;
-        java.peer(&["produce-rich", &node.address, "t", "2", "100", "none"])
+    let node =
+        super::groups::fast_rebalance_config(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["create", &node.address, "t", "2", "1"])?;
+        java.run_peer_command(&["produce-rich", &node.address, "t", "2", "100", "none"])
     })?;
     let groups = |text: &str, kind: &str, state: &str| {
         sum_samples(text, &[&format!("thalweg_{kind}_groups{{state=\"{state}\"}}")])
     };
     for (name, kind) in [("java-range", "classic"), ("java-consumer", "consumer")] {
-        let member = Member::start(context, &java(name), (&node.address, name, "t"), 1, &[])?;
+        let member = Member::start(context, &java_variant(name), (&node.address, name, "t"), 1, &[])?;
         let ends: PartitionEndOffsets = [(0, 50), (1, 50)].into();
         member.wait_until(context, "a commit of the end offsets", |lines| {
             has_committed_to_end(lines, &ends).then_some(())
@@ -80,7 +81,7 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
             groups(text, kind, "Empty") == 1.0 && groups(text, kind, "Stable") == 0.0
         })?;
     }
-    let (_, text) = get(&free, "/metrics")?;
+    let (_, text) = http_get(&free, "/metrics")?;
     let metric = |name: &str| sum_samples(&text, &[&format!("thalweg_{name}")]);
     ensure(metric("group_offsets ") == 4.0 && metric("offset_commits_total ") >= 4.0, || {
         format!("expected four offsets:\n{text}")
@@ -94,7 +95,7 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
         })?;
     }
     let args = ["--bootstrap-server", &node.address, "--delete", "--group", "java-range"];
-    context.java(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))?;
+    context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))?;
     await_metrics(&free, "a deleted group", |text| {
         groups(text, "classic", "Empty") == 0.0 && sum_samples(text, &["thalweg_offset_deletions_total "]) == 2.0
     })?;
@@ -106,15 +107,16 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
 pub(super) fn client_pushed_metrics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = super::groups::plan(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
+    let node =
+        super::groups::fast_rebalance_config(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
     let subscribe =
         ["--bootstrap-server", &node.address, "--alter", "--name", "all", "--metrics", "*", "--interval", "100"];
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         java.run_tool("ClientMetricsCommand", &subscribe)?;
-        java.peer(&["create", &node.address, "t", "1", "1"])?;
-        java.peer(&["produce-rich", &node.address, "t", "1", "10", "none"])
+        java.run_peer_command(&["create", &node.address, "t", "1", "1"])?;
+        java.run_peer_command(&["produce-rich", &node.address, "t", "1", "10", "none"])
     })?;
-    let member = Member::start(context, &java("java-consumer"), (&node.address, "g", "t"), 1, &[])?;
+    let member = Member::start(context, &java_variant("java-consumer"), (&node.address, "g", "t"), 1, &[])?;
     await_metrics(&free, "metrics of a consumer", |text| {
         text.lines().any(|line| line.starts_with("kafka_client_consumer_") && line.contains("client_instance_id="))
     })?;
@@ -128,7 +130,7 @@ pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestErr
     // With an exbibyte reserved, every disk is nearly full. With nothing reserved, none is.
     for (reserve, full) in [((1_i64 << 60).to_string(), 1.0), ("0".to_owned(), 0.0)] {
         let free = reserve_address(context)?;
-        let plan = context.plan()?.with_config("thalweg.disk.reserve.bytes", &reserve);
+        let plan = context.launch_config()?.with_config("thalweg.disk.reserve.bytes", &reserve);
         let node = plan.with_config("thalweg.metrics.listen", &free).start(context)?;
         await_metrics(&free, &format!("with {reserve} bytes in reserve"), |text| {
             sum_samples(text, &["thalweg_full_log_dirs "]) == full
@@ -143,7 +145,7 @@ pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestErr
 pub(super) fn hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let http = reserve_address(context)?;
-    let node = context.plan()?.with_config("thalweg.metrics.listen", &http).start(context)?;
+    let node = context.launch_config()?.with_config("thalweg.metrics.listen", &http).start(context)?;
     let mut halves = Vec::new();
     for _ in 0..HALF_OPEN_CONNECTIONS {
         let mut stream = connect(&http)?;
@@ -163,7 +165,7 @@ pub(super) fn hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), Test
     let mut endless = connect(&http)?;
     // The node closes the connection midway, so the write may fail.
     drop(endless.write_all(&[&b"GET /metrics HTTP/1.1\r\nX: "[..], &vec![b'x'; 1 << 20]].concat()));
-    let (status, body) = get(&http, "/metrics")?;
+    let (status, body) = http_get(&http, "/metrics")?;
     ensure(status.contains(" 200 ") && body.contains("# TYPE "), || format!("/metrics: {status}"))?;
     api_versions(&mut connect(&node.address)?)?;
     drop(halves);
@@ -172,34 +174,35 @@ pub(super) fn hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), Test
 
 /// Checks that a response counts as an error if it contains an error code at any level, and not otherwise.
 fn check_error_counts(free: &str, stream: &mut TcpStream) -> Result<(), TestError> {
-    let errors =
-        || Ok::<f64, TestError>(sum_samples(&get(free, "/metrics")?.1, &["request_errors", "ListOffsets", "total"]));
+    let errors = || {
+        Ok::<f64, TestError>(sum_samples(&http_get(free, "/metrics")?.1, &["request_errors", "ListOffsets", "total"]))
+    };
     let before = errors()?;
     ensure(!is_leader(stream, "absent", 0)?, || "a topic that does not exist has a leader".to_owned())?;
     let moved = errors()? - before;
     ensure((moved - 1.0).abs() < f64::EPSILON, || {
         format!("an unknown partition changed its API's error count by {moved}, expected 1")
     })?;
-    let of_versions = sum_samples(&get(free, "/metrics")?.1, &["request_errors", "ApiVersions", "total"]);
+    let of_versions = sum_samples(&http_get(free, "/metrics")?.1, &["request_errors", "ApiVersions", "total"]);
     ensure(of_versions < f64::EPSILON, || format!("ApiVersions failed {of_versions} times"))
 }
 
 pub(super) fn metrics_and_health(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = context.plan()?.with_config("thalweg.metrics.listen", &free).start(context)?;
+    let node = context.launch_config()?.with_config("thalweg.metrics.listen", &free).start(context)?;
     for path in ["/healthz", "/readyz"] {
-        let (status, body) = get(&free, path)?;
+        let (status, body) = http_get(&free, path)?;
         ensure(status.contains(" 200 "), || format!("{path}: {status}: {body}"))?;
     }
-    let (status, _) = get(&free, "/absent")?;
+    let (status, _) = http_get(&free, "/absent")?;
     ensure(status.contains(" 404 "), || format!("/absent: {status}"))?;
-    let (_, before) = get(&free, "/metrics")?;
+    let (_, before) = http_get(&free, "/metrics")?;
     let mut stream = connect(&node.address)?;
     for _ in 0..10 {
         api_versions(&mut stream)?;
     }
-    let (status, after) = get(&free, "/metrics")?;
+    let (status, after) = http_get(&free, "/metrics")?;
     ensure(status.contains(" 200 ") && after.contains("# TYPE "), || format!("/metrics: {status}: {after}"))?;
     let requests = |text: &str| sum_samples(text, &["request", "ApiVersions", "total"]);
     let moved = requests(&after) - requests(&before);

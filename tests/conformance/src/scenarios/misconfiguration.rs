@@ -4,7 +4,7 @@
 use super::commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run_unchecked};
 
 const REGISTRATION_TIMEOUT_CONFIG: &str = "initial.broker.registration.timeout.ms";
@@ -12,7 +12,7 @@ const REGISTRATION_TIMEOUT_CONFIG: &str = "initial.broker.registration.timeout.m
 /// Two nodes: node 1 is a dedicated controller and the only voter of a dynamic quorum, and node 2 is a dedicated
 /// broker.
 struct ControllerAndBroker {
-    plan: Plan,
+    plan: LaunchConfig,
     controller: ChildProcess,
     broker: ChildProcess,
     cli: Cli,
@@ -20,14 +20,14 @@ struct ControllerAndBroker {
 
 impl ControllerAndBroker {
     fn start(context: &ScenarioContext<'_>) -> Result<ControllerAndBroker, TestError> {
-        let plan = as_controller(context.plan_for(BrokerKind::Thalweg)?.with_config_file());
+        let plan = as_controller(context.launch_config_for(BrokerKind::Thalweg)?.with_config_file());
         // The broker's session must not expire on a busy machine.
         let plan = plan.with_config("broker.session.timeout.ms", "3600000");
         plan.format(context, &[])?;
-        let controller = ready(context, &plan)?;
+        let controller = launch_and_await_ready(context, &plan)?;
         let second = broker_plan(context, &plan, "2")?;
         let cli = Cli { binary: thalweg_binary(context)?, address: second.address() };
-        Ok(ControllerAndBroker { plan, controller, broker: ready(context, &second)?, cli })
+        Ok(ControllerAndBroker { plan, controller, broker: launch_and_await_ready(context, &second)?, cli })
     }
 }
 
@@ -41,9 +41,9 @@ pub(super) fn duplicate_broker_id(context: &ScenarioContext<'_>) -> Result<(), T
 pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
     let start = || {
-        let plan = as_controller(joining_controller_plan(context, &pair.plan, "3")?);
+        let plan = as_controller(joining_controller_config(context, &pair.plan, "3")?);
         plan.format(context, &["--no-initial-controllers"])?;
-        Ok::<_, TestError>((ready(context, &plan)?, controller_address(&plan)))
+        Ok::<_, TestError>((launch_and_await_ready(context, &plan)?, controller_address(&plan)))
     };
     let ((first, _), (_second, address)) = (start()?, start()?);
     let mentions_cause = |line: &str| line.contains("another controller has registered") && line.contains(&address);
@@ -51,9 +51,9 @@ pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(
 }
 
 pub(super) fn voter_without_controller_role(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
+    let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
     plan.format(context, &[])?;
-    ready(context, &plan)?.kill()?;
+    launch_and_await_ready(context, &plan)?.kill()?;
     let plan = as_broker(plan);
     plan.write_config()?;
     expect_exit_with(plan.launch(context)?, "remove-controller 1")
@@ -79,22 +79,26 @@ pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<()
     let pair = ControllerAndBroker::start(context)?;
     // Create enough metadata records that the broker's metadata log stays longer than the reformatted controller's log,
     // however late the broker fetches.
-    pair.cli.stdout(&["topic", "create", "t", "--partitions", "200"])?;
+    pair.cli.run_for_stdout(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
     std::fs::remove_dir_all(&pair.plan.data).context("removing the controller's data")?;
     pair.plan.format(context, &[])?;
-    let _controller = ready(context, &pair.plan)?;
+    let _controller = launch_and_await_ready(context, &pair.plan)?;
     expect_exit_with(pair.broker, "The controllers have lost metadata")
 }
 
 pub(super) fn three_voters_added_concurrently(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let dynamic = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
-    let fixed = Plan::static_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
+    let dynamic = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
+    let fixed = LaunchConfig::static_cluster(vec![context.launch_config_for(BrokerKind::Thalweg)?]).remove(0);
     for plan in [dynamic, fixed] {
         plan.format(context, &[])?;
-        ready(context, &plan)?.kill()?;
-        let voters =
-            format!("1@{},2@127.0.0.1:{},3@127.0.0.1:{}", controller_address(&plan), context.port(), context.port());
+        launch_and_await_ready(context, &plan)?.kill()?;
+        let voters = format!(
+            "1@{},2@127.0.0.1:{},3@127.0.0.1:{}",
+            controller_address(&plan),
+            context.reserve_port(),
+            context.reserve_port()
+        );
         let plan = plan.with_config("controller.quorum.voters", &voters);
         plan.write_config()?;
         expect_exit_with(plan.launch(context)?, "controller.quorum.voters adds [2, 3]")?;
@@ -104,7 +108,7 @@ pub(super) fn three_voters_added_concurrently(context: &ScenarioContext<'_>) -> 
 
 pub(super) fn commands_reject_wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
-    pair.cli.stdout(&["topic", "create", "t"])?;
+    pair.cli.run_for_stdout(&["topic", "create", "t"])?;
     for (line, reason) in [
         ("cluster drain 99", "broker 99 does not exist"),
         ("cluster move t --to 1", "broker 1 does not exist"),
@@ -120,15 +124,15 @@ pub(super) fn commands_reject_wrong_nodes(context: &ScenarioContext<'_>) -> Resu
 
 pub(super) fn commands_report_offline_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let ControllerAndBroker { plan, controller, broker, cli } = ControllerAndBroker::start(context)?;
-    ready(context, &broker_plan(context, &plan, "3")?)?.kill()?;
-    let is_missed = || Ok(cli.stdout(&["cluster", "describe"])?.contains("fenced").then_some(()));
+    launch_and_await_ready(context, &broker_plan(context, &plan, "3")?)?.kill()?;
+    let is_missed = || Ok(cli.run_for_stdout(&["cluster", "describe"])?.contains("fenced").then_some(()));
     poll_until(CLIENT_DEADLINE, || "broker 3 is not fenced".to_owned(), is_missed)?;
-    ensure_contains(&cli.stdout(&["cluster", "log-dirs"])?, &["online"])?;
+    ensure_contains(&cli.run_for_stdout(&["cluster", "log-dirs"])?, &["online"])?;
     expect_cli_failure(&cli, "cluster log-dirs --broker 3", "broker 3 is fenced")?;
 
     controller.kill()?;
     ensure_contains(
-        &cli.stdout(&["cluster", "describe"])?,
+        &cli.run_for_stdout(&["cluster", "describe"])?,
         &[&cli.address, "no majority of the controllers is reachable"],
     )?;
     expect_cli_failure(&cli, "cluster health", "no majority of the controllers is reachable")?;
@@ -139,36 +143,40 @@ pub(super) fn commands_report_offline_nodes(context: &ScenarioContext<'_>) -> Re
 }
 
 /// Returns a formatted broker that bootstraps its quorum from `controller`.
-fn broker_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, TestError> {
-    let plan = as_broker(joining_controller_plan(context, controller, id)?);
+fn broker_plan(context: &ScenarioContext<'_>, controller: &LaunchConfig, id: &str) -> Result<LaunchConfig, TestError> {
+    let plan = as_broker(joining_controller_config(context, controller, id)?);
     plan.format(context, &["--no-initial-controllers"])?;
     Ok(plan)
 }
 
-fn joining_controller_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, TestError> {
-    let plan = Plan::dynamic_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
+fn joining_controller_config(
+    context: &ScenarioContext<'_>,
+    controller: &LaunchConfig,
+    id: &str,
+) -> Result<LaunchConfig, TestError> {
+    let plan = LaunchConfig::dynamic_cluster(vec![context.launch_config_for(BrokerKind::Thalweg)?]).remove(0);
     Ok(plan
         .with_config("node.id", id)
         .with_config("controller.quorum.bootstrap.servers", &controller_address(controller)))
 }
 
-fn as_broker(plan: Plan) -> Plan {
+fn as_broker(plan: LaunchConfig) -> LaunchConfig {
     let listener = format!("PLAINTEXT://{}", plan.address());
     plan.with_config("process.roles", "broker").with_config("listeners", &listener)
 }
 
-fn as_controller(plan: Plan) -> Plan {
+fn as_controller(plan: LaunchConfig) -> LaunchConfig {
     let listener = format!("CONTROLLER://{}", controller_address(&plan));
     plan.with_config("process.roles", "controller")
         .with_config("listeners", &listener)
         .with_config("advertised.listeners", &listener)
 }
 
-fn controller_address(plan: &Plan) -> String {
+fn controller_address(plan: &LaunchConfig) -> String {
     format!("{}:{}", plan.host, plan.controller_port)
 }
 
-fn ready(context: &ScenarioContext<'_>, plan: &Plan) -> Result<ChildProcess, TestError> {
+fn launch_and_await_ready(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<ChildProcess, TestError> {
     let running = plan.launch(context)?;
     plan.await_ready(&running)?;
     Ok(running)

@@ -1,7 +1,7 @@
 //! Tests the shipped dashboard and alerts with a real Prometheus that scrapes a node. Every query must return data.
 
 use super::commands::{Cli, thalweg_binary};
-use super::metrics::{get, reserve_address};
+use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::{ScenarioContext, workspace_root};
@@ -20,25 +20,25 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("the dashboard and alerts only apply to Thalweg".to_owned()));
     }
-    let bin = external_tools::prometheus()?;
+    let bin = external_tools::prometheus_dir()?;
     let metrics = reserve_address(context)?;
     // Enable the Schema Registry, because the alert about service restarts only has data on a node that runs a service.
-    let plan = context.plan()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
+    let plan = context.launch_config()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
     let node = plan.with_config("thalweg.metrics.listen", &metrics).start(context)?;
     let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };
-    cli.stdout(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
+    cli.run_for_stdout(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
     check_with_promtool(context, &bin, &metrics)?;
 
-    let prometheus = start(context, &bin, &metrics)?;
+    let prometheus = start_prometheus(context, &bin, &metrics)?;
     let dashboard = workspace_root().join("packaging/monitoring/dashboard.json");
     let dashboard: Value =
-        json("reading the dashboard", &std::fs::read_to_string(&dashboard).context(dashboard.display())?)?;
+        parse_json("reading the dashboard", &std::fs::read_to_string(&dashboard).context(dashboard.display())?)?;
     let mut queries = BTreeSet::new();
     collect_queries(&dashboard, &mut queries);
     ensure(queries.len() > 15, || format!("too few queries in the dashboard: {queries:?}"))?;
     let alerts = std::fs::read_to_string(workspace_root().join("packaging/monitoring/alerts.yml"))
         .context("reading the alerts")?;
-    queries.extend(names(&alerts));
+    queries.extend(alert_metric_names(&alerts));
     for query in queries {
         let query = query.replace("$__rate_interval", "1m").replace("$instance", ".*");
         poll_until(
@@ -64,14 +64,18 @@ fn check_with_promtool(context: &ScenarioContext<'_>, bin: &Path, metrics: &str)
         run(Command::new(&promtool).args(["check", label]).arg(file), CLIENT_DEADLINE)?;
     }
     let metrics_file = context.path("metrics.txt");
-    std::fs::write(&metrics_file, get(metrics, "/metrics")?.1).context(metrics_file.display())?;
+    std::fs::write(&metrics_file, http_get(metrics, "/metrics")?.1).context(metrics_file.display())?;
     let file = File::open(&metrics_file).context(metrics_file.display())?;
     run(Command::new(promtool).args(["check", "metrics"]).stdin(file), CLIENT_DEADLINE).map(drop)
 }
 
 /// Starts Prometheus with the shipped alerts, scraping the node several times per second. Returns its process and
 /// address.
-fn start(context: &ScenarioContext<'_>, bin: &Path, metrics: &str) -> Result<(ChildProcess, String), TestError> {
+fn start_prometheus(
+    context: &ScenarioContext<'_>,
+    bin: &Path,
+    metrics: &str,
+) -> Result<(ChildProcess, String), TestError> {
     let (config, address) = (context.path("prometheus.yml"), reserve_address(context)?);
     let rules = workspace_root().join("packaging/monitoring/alerts.yml");
     let text = format!(
@@ -90,13 +94,13 @@ fn start(context: &ScenarioContext<'_>, bin: &Path, metrics: &str) -> Result<(Ch
 }
 
 fn query_prometheus(address: &str, path: &str) -> Result<Value, TestError> {
-    let (status, body) = get(address, &format!("/api/v1/{path}"))?;
+    let (status, body) = http_get(address, &format!("/api/v1/{path}"))?;
     // A long response is chunked, so drop the chunk lengths.
     let json = body.split("\r\n").filter(|chunk| chunk.len() > 8 || chunk.starts_with('{')).collect::<String>();
-    self::json(&format!("{path}: {status}"), &json)
+    self::parse_json(&format!("{path}: {status}"), &json)
 }
 
-fn json(label: &str, text: &str) -> Result<Value, TestError> {
+fn parse_json(label: &str, text: &str) -> Result<Value, TestError> {
     serde_json::from_str(text).map_err(|error| TestError::Failed(format!("{label}: {error}: {text}")))
 }
 
@@ -113,7 +117,7 @@ fn collect_queries(value: &Value, queries: &mut BTreeSet<String>) {
 }
 
 /// Returns the metric names that the alerts use.
-fn names(alerts: &str) -> BTreeSet<String> {
+fn alert_metric_names(alerts: &str) -> BTreeSet<String> {
     let is_name = |word: &&str| METRIC_PREFIXES.iter().any(|prefix| word.starts_with(prefix));
     let lines = alerts.lines().skip_while(|line| !line.contains("rules:"));
     let expressions = lines.filter(|line| !line.contains("summary:") && !line.contains("description:"));

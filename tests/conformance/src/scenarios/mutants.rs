@@ -15,12 +15,12 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::path::PathBuf;
 
-const HEARTBEAT: i16 = 12;
+const HEARTBEAT_API_KEY: i16 = 12;
 const OFFSET_COMMIT: i16 = 8;
 const ILLEGAL_GENERATION: i16 = 22;
 
 const HEADERS_ROW: &str = "nulls_and_headers";
-const IDEMPOTENT: &str = "idempotent";
+const IDEMPOTENT_ROW: &str = "idempotent";
 const COMMIT_ROW: &str = "group_resumes_from_committed_offset";
 
 /// The result of a row for each client.
@@ -35,8 +35,8 @@ struct ProxiedNode {
 
 impl ProxiedNode {
     fn start(context: &ScenarioContext<'_>, mutant: ProxyFault) -> Result<ProxiedNode, TestError> {
-        let port = context.port();
-        let plan = table::plan(context.plan()?).behind_proxy(port);
+        let port = context.reserve_port();
+        let plan = table::with_table_configs(context.launch_config()?).behind_proxy(port);
         plan.format(context, &[])?;
         let node = plan.start(context)?;
         let proxy = Proxy::start(port, &node.address, mutant)?;
@@ -53,19 +53,19 @@ impl ProxiedNode {
         let mut peers = Vec::new();
         for family in families {
             let peer = TablePeer::start(family, &self.proxy.address, settings, &context.dir);
-            peers.extend(context.peer(family, peer)?);
+            peers.extend(context.tool_or_skip(family, peer)?);
         }
         ensure(!peers.is_empty(), || "no client is available".to_owned())?;
         Ok(peers)
     }
 
     /// Runs a row with each peer and returns the results.
-    fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, TestError> {
-        let rows = table::rows()?;
+    fn run_row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, TestError> {
+        let rows = table::load_rows()?;
         let row = rows.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| TestError::Failed(format!("the table has no row {name}")))?;
         // Skip clients that do not support the row.
-        let peers = peers.iter_mut().filter(|peer| row.limit(peer.family).is_none()).collect::<Vec<_>>();
+        let peers = peers.iter_mut().filter(|peer| row.skip_reason(peer.family).is_none()).collect::<Vec<_>>();
         let count = peers.len();
         // Run concurrently, because the clients spend time waiting for the broker and retrying.
         let done = std::thread::scope(|scope| {
@@ -85,7 +85,7 @@ impl ProxiedNode {
 
     /// Checks that the row passes with every peer.
     fn expect_row_passes(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), TestError> {
-        for (family, result) in self.row(row, peers)? {
+        for (family, result) in self.run_row(row, peers)? {
             result.map_err(TestError::Failed).context(format!("{row} by {family} through the proxy"))?;
         }
         Ok(())
@@ -100,7 +100,7 @@ impl ProxiedNode {
         families: &[&'static str],
         intended: &[&str],
     ) -> Result<(), TestError> {
-        expect_row_fails(row, &self.row(row, &mut self.start_clients(context, families, &[])?)?, intended)
+        expect_row_fails(row, &self.run_row(row, &mut self.start_clients(context, families, &[])?)?, intended)
     }
 }
 
@@ -118,12 +118,17 @@ fn expect_row_fails(row: &str, ran: &ClientResults, intended: &[&str]) -> Result
 pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
-    for row in
-        ["from_an_offset", "acks_all", "keys_choose_partitions_as_murmur2_does", HEADERS_ROW, IDEMPOTENT, COMMIT_ROW]
-    {
+    for row in [
+        "from_an_offset",
+        "acks_all",
+        "keys_choose_partitions_as_murmur2_does",
+        HEADERS_ROW,
+        IDEMPOTENT_ROW,
+        COMMIT_ROW,
+    ] {
         broken.expect_row_passes(row, &mut peers)?;
     }
-    generation(&broken)?;
+    check_stale_generation_rejected(&broken)?;
     broken.node.stop()
 }
 
@@ -132,13 +137,18 @@ pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
 pub(super) fn lost_responses(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::LostResponses)?;
     let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
-    broken.expect_row_passes(IDEMPOTENT, &mut peers)?;
+    broken.expect_row_passes(IDEMPOTENT_ROW, &mut peers)?;
     broken.node.stop()
 }
 
 pub(super) fn stripped_producer_ids(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::StrippedProducerIds)?;
-    broken.expect_row_fails(context, IDEMPOTENT, CLIENT_FAMILIES, &["`send", "line 1: `sent 0 1` where `sent 0 0`"])?;
+    broken.expect_row_fails(
+        context,
+        IDEMPOTENT_ROW,
+        CLIENT_FAMILIES,
+        &["`send", "line 1: `sent 0 1` where `sent 0 0`"],
+    )?;
     broken.node.stop()
 }
 
@@ -161,7 +171,7 @@ pub(super) fn dropped_headers(context: &ScenarioContext<'_>) -> Result<(), TestE
 pub(super) fn replayed_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::ReplayedRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
-    broken.expect_row_fails(context, IDEMPOTENT, CLIENT_FAMILIES, &intended)?;
+    broken.expect_row_fails(context, IDEMPOTENT_ROW, CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
@@ -214,14 +224,14 @@ pub(super) fn wrong_partitioner_hash(context: &ScenarioContext<'_>) -> Result<()
     let row = "keys_choose_partitions_as_murmur2_does";
     let mut peers = broken.start_clients(context, &["librdkafka"], &["partitioner=consistent_random"])?;
     peers.extend(broken.start_clients(context, &["node"], &["partitioner=default"])?);
-    let ran = broken.row(row, &mut peers)?;
+    let ran = broken.run_row(row, &mut peers)?;
     expect_row_fails(row, &ran, &["`send", "`sent ", "where `sent "])?;
     broken.node.stop()
 }
 
 pub(super) fn stale_generation(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::StaleGeneration)?;
-    match generation(&broken) {
+    match check_stale_generation_rejected(&broken) {
         Err(TestError::Failed(reason))
             if reason.contains("a commit of generation 1 in generation 2 is answered with 0") => {}
         Err(error) => return Err(error.context("the fault was caught for the wrong reason")),
@@ -232,15 +242,15 @@ pub(super) fn stale_generation(context: &ScenarioContext<'_>) -> Result<(), Test
 
 /// Joins a member twice, then checks that a commit and a heartbeat from the first generation are rejected in the
 /// second.
-fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
+fn check_stale_generation_rejected(broken: &ProxiedNode) -> Result<(), TestError> {
     let mut stream = wire::connect(&broken.proxy.address)?;
     let text = |text: &str| {
         let mut out = i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes().to_vec();
         out.extend(text.as_bytes());
         out
     };
-    let first = join(&mut stream, "")?;
-    let second = join(&mut stream, &first.1)?;
+    let first = join_and_sync_group(&mut stream, "")?;
+    let second = join_and_sync_group(&mut stream, &first.1)?;
     ensure((first.0, second.0) == (1, 2), || {
         format!("expected generations 1 and 2, got {} and {}", first.0, second.0)
     })?;
@@ -255,7 +265,7 @@ fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
     // Commit an offset for `__consumer_offsets`, because it is the only topic that is certain to exist.
     commit.extend(text("__consumer_offsets"));
     commit.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0xFF, 0xFF]);
-    let response = send_request(&mut stream, HEARTBEAT, 0, &member)?;
+    let response = send_request(&mut stream, HEARTBEAT_API_KEY, 0, &member)?;
     let code = i16::from_be_bytes([response[0], response[1]]);
     ensure(code == ILLEGAL_GENERATION, || {
         format!("a heartbeat of generation 1 in generation 2 is answered with {code}")
@@ -267,7 +277,7 @@ fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
 
 /// Sends JoinGroup v2 and SyncGroup v0 as the only member, waiting for the coordinator if needed. Returns the
 /// generation and member ID.
-fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError> {
+fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError> {
     let text = |text: &str| [&i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..], text.as_bytes()].concat();
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while send_request(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
@@ -307,7 +317,7 @@ fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError
 
 /// Sends a request and returns the response body after the correlation ID.
 fn send_request(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, TestError> {
-    stream.write_all(&wire::frame(key, version, 3, body)).context(format!("sending API {key}"))?;
+    stream.write_all(&wire::request_frame(key, version, 3, body)).context(format!("sending API {key}"))?;
     let frame = wire::read_frame(stream).context(format!("API {key}"))?;
     ensure(frame.len() >= 6, || format!("API {key}: the response has only {} bytes", frame.len()))?;
     Ok(frame[4..].to_vec())

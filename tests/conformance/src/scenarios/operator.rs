@@ -26,18 +26,18 @@ fn write_one_line_file(context: &ScenarioContext<'_>, line: &str) -> Result<Path
 
 /// Regression test: `consume --follow --timeout` never exited.
 pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     let cli = Cli::for_node(context, &node)?;
     cli.run_with_stdin(&["produce", "rides"], &write_one_line_file(context, "only")?)?;
-    let output = cli.stdout(&["consume", "rides", "--follow", "--timeout", "1"])?;
+    let output = cli.run_for_stdout(&["consume", "rides", "--follow", "--timeout", "1"])?;
     ensure(output == "only\n", || format!("`consume --follow` printed {output:?}"))?;
     node.stop()?;
     // The time that a member takes to join does not count toward the timeout.
-    let node = context.plan()?.with_config("group.initial.rebalance.delay.ms", "3000").start(context)?;
+    let node = context.launch_config()?.with_config("group.initial.rebalance.delay.ms", "3000").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     cli.run_with_stdin(&["produce", "walks"], &write_one_line_file(context, "only")?)?;
     let output =
-        cli.stdout(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
+        cli.run_for_stdout(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
     ensure(output == "only\n", || format!("a group member printed {output:?}"))?;
     node.stop()
 }
@@ -69,19 +69,19 @@ pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(
 /// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
 pub(super) fn demo_records_survive_retention(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
+    let node = context.launch_config()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
     let cli = Cli::for_node(context, &node)?;
-    cli.stdout(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
-    cli.stdout(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
+    cli.run_for_stdout(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
+    cli.run_for_stdout(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
     // Wait for two retention checks. The first may have examined the demo's topic before its records were there.
     for _ in 0..2 {
         cli.run_with_stdin(&["produce", "witness"], &write_one_line_file(context, "old at once")?)?;
         let until = now() + CLIENT_DEADLINE;
-        while !cli.stdout(&["consume", "witness"])?.is_empty() {
+        while !cli.run_for_stdout(&["consume", "witness"])?.is_empty() {
             ensure(now() < until, || "an expired record was not deleted".to_owned())?;
         }
     }
-    let left = cli.stdout(&["consume", "rides"])?.lines().count();
+    let left = cli.run_for_stdout(&["consume", "rides"])?.lines().count();
     ensure(left == 5000, || format!("{left} of the demo's 5000 records are left"))?;
     node.stop()
 }
@@ -89,9 +89,9 @@ pub(super) fn demo_records_survive_retention(context: &ScenarioContext<'_>) -> R
 /// Regression test: `topic create` warned about configs that have no effect, but `config set` did not.
 pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     let cli = Cli::for_node(context, &node)?;
-    cli.stdout(&["topic", "create", "rides"])?;
+    cli.run_for_stdout(&["topic", "create", "rides"])?;
     for (words, expected) in [
         (&["--topic", "rides", "preallocate=true"][..], "preallocate is not implemented yet"),
         (&["--topic", "rides", "retention.ms=100000"], ""),
@@ -109,7 +109,7 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
 /// used. Also checks that a data directory written by a node with that listener still starts without it.
 pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let before = context.plan()?.with_config_file();
+    let before = context.launch_config()?.with_config_file();
     before.format(context, &[])?;
     let node = before.start(context)?;
     ensure(node_port_count(&node)? == 2, || "a node with a controller listener should open two ports".to_owned())?;
@@ -119,7 +119,7 @@ pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Resul
         let node = CustomArgsNode::start(context, &exe, &data, &[])?;
         let ports = listening_port_count(node.process.pid())?;
         ensure(ports == 1, || format!("{ports} ports are open on {}", data.display()))?;
-        Cli { binary: exe.clone(), address: node.address.clone() }.stdout(&["topic", "create", "rides"])?;
+        Cli { binary: exe.clone(), address: node.address.clone() }.run_for_stdout(&["topic", "create", "rides"])?;
         node.stop()?;
     }
     Ok(())
@@ -153,7 +153,7 @@ fn listening_port_count(pid: u32) -> Result<usize, TestError> {
     Ok(count)
 }
 
-/// A node started with explicit arguments instead of a [`Plan`].
+/// A node started with explicit arguments instead of a [`LaunchConfig`].
 struct CustomArgsNode {
     process: ChildProcess,
     address: String,
@@ -182,8 +182,10 @@ impl CustomArgsNode {
 /// Regression test: with a wrong advertised address, commands hung for 30 seconds and then reported only the address.
 pub(super) fn wrong_advertised_address(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node =
-        context.plan()?.with_config("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(context)?;
+    let node = context
+        .launch_config()?
+        .with_config("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092")
+        .start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let line = write_one_line_file(context, "x")?;
     for words in [&["topic", "create", "rides"][..], &["produce", "rides", &line.display().to_string()]] {
@@ -205,12 +207,12 @@ pub(super) fn dynamic_log_levels(context: &ScenarioContext<'_>) -> Result<(), Te
     let flags = ["--log-level", "off,thalweg_server=debug", "--log-format", "json"];
     let node = CustomArgsNode::start(context, &exe, &context.path("data"), &flags)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
-    let get = || cli.stdout(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
+    let get = || cli.run_for_stdout(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
     ensure_contains(
         &get()?,
         &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"thalweg_server\",\"value\":\"DEBUG\""],
     )?;
-    cli.stdout(&["config", "set", "--broker-loggers", "1", "root=info", "thalweg_server=WARN"])?;
+    cli.run_for_stdout(&["config", "set", "--broker-loggers", "1", "root=info", "thalweg_server=WARN"])?;
     ensure_contains(
         &get()?,
         &["\"name\":\"root\",\"value\":\"INFO\"", "\"name\":\"thalweg_server\",\"value\":\"WARN\""],
@@ -218,9 +220,9 @@ pub(super) fn dynamic_log_levels(context: &ScenarioContext<'_>) -> Result<(), Te
     cli.expect_failure(&["config", "set", "--broker-loggers", "1", "sevrer=INFO"])?;
     let args = ["--bootstrap-server", &node.address, "--entity-type", "broker-loggers", "--entity-name", "1"];
     let alter = ["--alter", "--delete-config", "thalweg_server"];
-    context.java(|java| java.run_tool("ConfigCommand", &[&args[..], &alter].concat()))?;
+    context.with_shared_jvm(|java| java.run_tool("ConfigCommand", &[&args[..], &alter].concat()))?;
     ensure_contains(&get()?, &["\"name\":\"thalweg_server\",\"value\":\"INFO\""])?;
-    cli.stdout(&["topic", "create", "rides"])?;
+    cli.run_for_stdout(&["topic", "create", "rides"])?;
     node.process.await_line(CLIENT_DEADLINE, |line| (line.starts_with('{') && line.contains("rides")).then_some(()))?;
     node.stop()
 }
@@ -231,9 +233,9 @@ pub(super) fn sigquit_does_not_terminate(context: &ScenarioContext<'_>) -> Resul
     let exe = thalweg_binary(context)?;
     let node = CustomArgsNode::start(context, &exe, &context.path("data"), &["--log-level", "warn"])?;
     let cli = Cli { binary: exe, address: node.address.clone() };
-    cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
+    cli.run_for_stdout(&["topic", "create", "rides", "--partitions", "3"])?;
     for _ in 0..2 {
-        node.process.send(Signal::QUIT)?;
+        node.process.send_signal(Signal::QUIT)?;
     }
     for part in ["listener PLAINTEXT", "partitions: 3", "log dir", "memory", "groups"] {
         node.process.await_line(CLIENT_DEADLINE, |line| line.contains(part).then_some(()))?;
@@ -245,7 +247,7 @@ pub(super) fn sigquit_does_not_terminate(context: &ScenarioContext<'_>) -> Resul
 /// Regression test: the log did not report topic changes, config changes or retention.
 pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
+    let node = context.launch_config()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let line = write_one_line_file(context, "old at once")?;
     for (words, expected) in [
@@ -259,7 +261,7 @@ pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), Te
         (&["produce", "rides", &line.display().to_string()], "deleted old segments due to retention"),
         (&["topic", "delete", "rides"], "deleted topic rides"),
     ] {
-        cli.stdout(words)?;
+        cli.run_for_stdout(words)?;
         // Retention is triggered by time and not by a request, so its log line does not name a client.
         let is_logged = |line: &str| {
             line.contains(expected) && (words[0] == "produce" || line.contains("thalweg-cli at 127.0.0.1"))

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;
 
-const ADMIN: &str = "admin:a:dmin";
-const ALICE: &str = "alice:ali";
+const ADMIN_CREDENTIALS: &str = "admin:a:dmin";
+const ALICE_CREDENTIALS: &str = "alice:ali";
 /// The address that requests come from. The node connects to itself from 127.0.0.1.
 const CLIENT_HOST: &str = "127.0.0.2";
 const OTHER_HOST: &str = "127.0.0.3";
@@ -32,7 +32,7 @@ impl Node {
             return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
         let binary_path = thalweg_binary(context)?;
-        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", context.port()));
+        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
         let mut command = Command::new(&binary_path);
         command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
         command.args(["--sql", &sql, "--set", "group.initial.rebalance.delay.ms=0"]);
@@ -43,12 +43,12 @@ impl Node {
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
         std::fs::write(context.path("admin.properties"), login).context("writing the client configuration")?;
         let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql };
-        node.admin("topic create rides fares")?;
+        node.run_as_admin("topic create rides fares")?;
         Ok(node)
     }
 
     /// Runs a CLI command as the super user.
-    fn admin(&self, words: &str) -> Result<String, TestError> {
+    fn run_as_admin(&self, words: &str) -> Result<String, TestError> {
         let mut command = Command::new(&self.binary_path);
         command.args(words.split(' ')).args(["-b", &self.bootstrap, "--command-config", "admin.properties"]);
         run(command.current_dir(&self.dir), CLIENT_DEADLINE).map(|output| output.stdout_text())
@@ -74,7 +74,7 @@ impl Node {
         Ok(response)
     }
 
-    fn sql(&self, status: u16, user: &str, statement: &str) -> Result<String, TestError> {
+    fn run_sql(&self, status: u16, user: &str, statement: &str) -> Result<String, TestError> {
         self.expect_status(
             status,
             (user, CLIENT_HOST),
@@ -98,14 +98,19 @@ impl Node {
 
 pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = Node::start(context)?;
-    node.admin(&format!("acl allow alice produce --topic rides --host {CLIENT_HOST}"))?;
-    node.admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
+    node.run_as_admin(&format!("acl allow alice produce --topic rides --host {CLIENT_HOST}"))?;
+    node.run_as_admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
     let schema = json!({ "schema": "\"string\"" });
     for (host, topic, status) in [(CLIENT_HOST, "rides", 200), (OTHER_HOST, "rides", 403), (CLIENT_HOST, "fares", 403)]
     {
-        node.expect_status(status, (ALICE, host), &format!("{}/topics/{topic}/partitions", node.proxy), &Value::Null)?;
+        node.expect_status(
+            status,
+            (ALICE_CREDENTIALS, host),
+            &format!("{}/topics/{topic}/partitions", node.proxy),
+            &Value::Null,
+        )?;
         let register = format!("POST {}/subjects/{topic}-value/versions", node.registry);
-        node.expect_status(status, (ALICE, host), &register, &schema)?;
+        node.expect_status(status, (ALICE_CREDENTIALS, host), &register, &schema)?;
     }
     node.stop_and_check_audit_log(&[
         &["User:alice", OTHER_HOST, "rest-proxy", "TOPIC:rides"],
@@ -115,27 +120,27 @@ pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestE
 
 pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = Node::start(context)?;
-    node.admin("acl allow alice all --topic rides")?;
+    node.run_as_admin("acl allow alice all --topic rides")?;
     let secret = json!({ "schema": r#"{"type":"fixed","name":"Secret","size":4}"# });
     let reference = json!([{ "name": "Secret", "subject": "fares-value", "version": 1 }]);
     let alias = json!({ "alias": "fares-value" });
     for (status, user, method, path, body) in [
-        (200, ADMIN, "POST", "subjects/fares-value/versions", secret.clone()),
+        (200, ADMIN_CREDENTIALS, "POST", "subjects/fares-value/versions", secret.clone()),
         (
             403,
-            ALICE,
+            ALICE_CREDENTIALS,
             "POST",
             "subjects/rides-value/versions",
             json!({ "schema": "\"Secret\"", "references": reference }),
         ),
-        (403, ALICE, "POST", "subjects/fares-value/versions", json!({ "schema": 7 })),
-        (403, ALICE, "PUT", "mode/rides-value", json!({ "mode": "IMPORT" })),
-        (403, ALICE, "PUT", "config/rides-key", alias.clone()),
-        (200, ALICE, "PUT", "config/rides-key", json!({ "compatibility": "NONE" })),
-        (200, ADMIN, "PUT", "config/rides-key", alias),
-        (403, ALICE, "GET", "subjects/rides-key/versions/1", Value::Null),
-        (403, ALICE, "DELETE", "subjects/rides-key", Value::Null),
-        (200, ALICE, "POST", "subjects/rides-value/versions", json!({ "schema": "\"int\"" })),
+        (403, ALICE_CREDENTIALS, "POST", "subjects/fares-value/versions", json!({ "schema": 7 })),
+        (403, ALICE_CREDENTIALS, "PUT", "mode/rides-value", json!({ "mode": "IMPORT" })),
+        (403, ALICE_CREDENTIALS, "PUT", "config/rides-key", alias.clone()),
+        (200, ALICE_CREDENTIALS, "PUT", "config/rides-key", json!({ "compatibility": "NONE" })),
+        (200, ADMIN_CREDENTIALS, "PUT", "config/rides-key", alias),
+        (403, ALICE_CREDENTIALS, "GET", "subjects/rides-key/versions/1", Value::Null),
+        (403, ALICE_CREDENTIALS, "DELETE", "subjects/rides-key", Value::Null),
+        (200, ALICE_CREDENTIALS, "POST", "subjects/rides-value/versions", json!({ "schema": "\"int\"" })),
     ] {
         node.expect_status(status, (user, CLIENT_HOST), &format!("{method} {}/{path}", node.registry), &body)?;
     }
@@ -143,11 +148,16 @@ pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Tes
     // schema reference.
     let record = r#"{"type":"record","name":"Ride","fields":[{"name":"secret","type":"Secret"}]}"#;
     let register = format!("POST {}/subjects/rides-Ride/versions", node.registry);
-    node.admin("acl allow alice describe --topic rides-Ride")?;
-    node.expect_status(200, (ADMIN, CLIENT_HOST), &register, &json!({ "schema": record, "references": reference }))?;
+    node.run_as_admin("acl allow alice describe --topic rides-Ride")?;
+    node.expect_status(
+        200,
+        (ADMIN_CREDENTIALS, CLIENT_HOST),
+        &register,
+        &json!({ "schema": record, "references": reference }),
+    )?;
     for id in [1, 3] {
         let options = format!("KAFKA_TOPIC='rides', VALUE_FORMAT='AVRO', VALUE_SCHEMA_ID={id}");
-        let response = node.sql(400, ALICE, &format!("CREATE STREAM s WITH ({options});"))?;
+        let response = node.run_sql(400, ALICE_CREDENTIALS, &format!("CREATE STREAM s WITH ({options});"))?;
         ensure(response.contains("not authorized"), || format!("schema {id}: {response}"))?;
     }
     node.stop_and_check_audit_log(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
@@ -157,52 +167,52 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     let node = Node::start(context)?;
     let declare = |name: &str| format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');");
     let copy = |from: &str, to: &str| format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};");
-    node.admin("acl allow alice read --topic rides")?;
-    node.admin("acl allow alice describe --topic fares")?;
-    node.admin("acl allow alice write,create --topic mine")?;
-    node.admin("acl allow alice write --topic uncreated")?;
-    node.admin("acl allow alice write --topic _thalweg_sql")?;
+    node.run_as_admin("acl allow alice read --topic rides")?;
+    node.run_as_admin("acl allow alice describe --topic fares")?;
+    node.run_as_admin("acl allow alice write,create --topic mine")?;
+    node.run_as_admin("acl allow alice write --topic uncreated")?;
+    node.run_as_admin("acl allow alice write --topic _thalweg_sql")?;
     for (status, user, statement) in [
-        (200, ALICE, declare("rides")),
-        (403, ALICE, declare("fares")),
-        (200, ADMIN, declare("fares")),
-        (403, ALICE, "DROP STREAM fares;".to_owned()),
-        (200, ADMIN, copy("fares", "hidden")),
-        (403, ALICE, copy("fares", "mine")),
-        (403, ALICE, copy("rides", "other")),
-        (403, ALICE, copy("rides", "uncreated")),
-        (403, ALICE, "TERMINATE ALL;".to_owned()),
-        (403, ALICE, "CREATE STREAM hidden (n INT) WITH (KAFKA_TOPIC='rides', FORMAT='JSON');".to_owned()),
-        (200, ALICE, copy("rides", "mine")),
-        (403, ALICE, "DROP STREAM mine DELETE TOPIC;".to_owned()),
+        (200, ALICE_CREDENTIALS, declare("rides")),
+        (403, ALICE_CREDENTIALS, declare("fares")),
+        (200, ADMIN_CREDENTIALS, declare("fares")),
+        (403, ALICE_CREDENTIALS, "DROP STREAM fares;".to_owned()),
+        (200, ADMIN_CREDENTIALS, copy("fares", "hidden")),
+        (403, ALICE_CREDENTIALS, copy("fares", "mine")),
+        (403, ALICE_CREDENTIALS, copy("rides", "other")),
+        (403, ALICE_CREDENTIALS, copy("rides", "uncreated")),
+        (403, ALICE_CREDENTIALS, "TERMINATE ALL;".to_owned()),
+        (403, ALICE_CREDENTIALS, "CREATE STREAM hidden (n INT) WITH (KAFKA_TOPIC='rides', FORMAT='JSON');".to_owned()),
+        (200, ALICE_CREDENTIALS, copy("rides", "mine")),
+        (403, ALICE_CREDENTIALS, "DROP STREAM mine DELETE TOPIC;".to_owned()),
     ] {
-        node.sql(status, user, &statement)?;
+        node.run_sql(status, user, &statement)?;
     }
     // Each user has a quota for the size of stored statements, so one user's large type definitions cannot prevent
     // other users from creating queries.
     let large = |n: usize| format!("CREATE TYPE t{n} AS STRUCT<{} INT>;", "f".repeat(100_000));
-    (0..41).try_for_each(|n| node.sql(200, ALICE, &large(n)).map(drop))?;
-    node.sql(403, ALICE, &large(41))?;
-    node.sql(200, ADMIN, &copy("fares", "second"))?;
-    let listed = node.sql(200, ALICE, "SHOW QUERIES; SHOW STREAMS;")?;
+    (0..41).try_for_each(|n| node.run_sql(200, ALICE_CREDENTIALS, &large(n)).map(drop))?;
+    node.run_sql(403, ALICE_CREDENTIALS, &large(41))?;
+    node.run_sql(200, ADMIN_CREDENTIALS, &copy("fares", "second"))?;
+    let listed = node.run_sql(200, ALICE_CREDENTIALS, "SHOW QUERIES; SHOW STREAMS;")?;
     ensure(listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"), || format!("alice sees {listed}"))?;
     let records = format!("POST {}/v3/clusters/{}/topics/_thalweg_sql/records", node.proxy, cluster_id(&node)?);
     let forged = node.expect_status(
         200,
-        (ALICE, CLIENT_HOST),
+        (ALICE_CREDENTIALS, CLIENT_HOST),
         &records,
         &json!({ "value": { "type": "STRING", "data": "x" } }),
     )?;
     ensure(forged.contains("403"), || format!("alice wrote to the SQL statements topic: {forged}"))?;
 
     let await_state = |state: &str| {
-        let has_state = || Ok(node.sql(200, ALICE, "SHOW QUERIES;")?.contains(state).then_some(()));
+        let has_state = || Ok(node.run_sql(200, ALICE_CREDENTIALS, "SHOW QUERIES;")?.contains(state).then_some(()));
         poll_until(CLIENT_DEADLINE, || format!("the query is not in state {state}"), has_state)
     };
     await_state("RUNNING")?;
-    node.admin("acl deny alice read --topic rides")?;
+    node.run_as_admin("acl deny alice read --topic rides")?;
     await_state("ERROR")?;
-    node.sql(200, ALICE, "DROP STREAM mine;")?;
+    node.run_sql(200, ALICE_CREDENTIALS, "DROP STREAM mine;")?;
     node.stop_and_check_audit_log(&[
         &["User:alice", CLIENT_HOST, "\"Sql\"", "READ", "TOPIC:rides"],
         &["User:alice", "CREATE", "uncreated"],
@@ -210,7 +220,8 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
 }
 
 fn cluster_id(node: &Node) -> Result<String, TestError> {
-    let info = node.expect_status(200, (ALICE, CLIENT_HOST), &format!("{}/info", node.sql), &Value::Null)?;
+    let info =
+        node.expect_status(200, (ALICE_CREDENTIALS, CLIENT_HOST), &format!("{}/info", node.sql), &Value::Null)?;
     let info: Value = serde_json::from_str(info.trim_end_matches("200")).unwrap_or_default();
     Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
 }
@@ -226,11 +237,11 @@ pub(super) fn sql_topic_options_apply(context: &ScenarioContext<'_>) -> Result<(
         ("rides", "REPLICAS=2", "already exists with REPLICAS = 1"),
         ("rides", "RETENTION_MS=5000", "already exists with RETENTION_MS = 604800000"),
     ] {
-        let response = node.sql(400, ADMIN, &declare(topic, options))?;
+        let response = node.run_sql(400, ADMIN_CREDENTIALS, &declare(topic, options))?;
         ensure(response.contains(error), || format!("{options}: {response}"))?;
     }
-    node.sql(200, ADMIN, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
-    let described = node.admin("topic describe new")?;
+    node.run_sql(200, ADMIN_CREDENTIALS, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
+    let described = node.run_as_admin("topic describe new")?;
     ensure(described.contains("123456"), || format!("the topic does not have the requested retention: {described}"))?;
     node.stop_and_check_audit_log(&[])
 }

@@ -7,7 +7,7 @@ use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, run, run_unche
 use std::path::PathBuf;
 
 /// Records that plain text lines cannot represent: binary data, a tombstone, and repeated or null headers.
-const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":1700000000000,"key":"a","value":"line 1\nline 2","headers":[]}
+const EDGE_CASE_RECORDS_JSON: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":1700000000000,"key":"a","value":"line 1\nline 2","headers":[]}
 {"topic":"one","partition":1,"offset":0,"timestamp":1700000000001,"key":{"hex":"00ff"},"value":{"hex":"fffe00"},"headers":[{"key":"h","value":"é"},{"key":"h","value":null},{"key":"","value":{"hex":"80"}}]}
 {"topic":"one","partition":1,"offset":1,"timestamp":1700000000002,"key":null,"value":null,"headers":[]}
 {"topic":"one","partition":0,"offset":1,"timestamp":1700000000003,"key":"","value":"","headers":[{"key":"n","value":""}]}
@@ -16,11 +16,11 @@ const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":170
 pub(super) fn check_record_commands(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     round_trip(context, cli).context("records as JSON")?;
     check_start_positions(context, cli).context("start positions")?;
-    groups(context, cli).context("consuming as a group")?;
+    check_group_resumes(context, cli).context("consuming as a group")?;
     check_bench(cli).context("bench")
 }
 
-fn file(context: &ScenarioContext<'_>, name: &str, text: &str) -> Result<PathBuf, TestError> {
+fn write_file(context: &ScenarioContext<'_>, name: &str, text: &str) -> Result<PathBuf, TestError> {
     let path = context.path(name);
     std::fs::write(&path, text).context(path.display())?;
     Ok(path)
@@ -34,18 +34,20 @@ fn sorted_lines(text: &str) -> Vec<String> {
 
 /// Feeds the output of `consume` into `produce`, and checks that the copy is identical.
 fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
-    cli.stdout(&["topic", "create", "one", "two", "-p", "2"])?;
-    let back = |topic: &str| cli.stdout(&["consume", topic, "-o", "json"]);
+    cli.run_for_stdout(&["topic", "create", "one", "two", "-p", "2"])?;
+    let back = |topic: &str| cli.run_for_stdout(&["consume", topic, "-o", "json"]);
     let copy = |topic: &str, from: &PathBuf| cli.run_with_stdin(&["produce", topic, "-i", "json", "-p", "same"], from);
-    copy("one", &file(context, "one.json", RECORDS)?)?;
+    copy("one", &write_file(context, "one.json", EDGE_CASE_RECORDS_JSON)?)?;
     let first = back("one")?;
-    ensure(sorted_lines(&first) == sorted_lines(RECORDS), || format!("consumed unexpected records: {first}"))?;
-    copy("two", &file(context, "two.json", &first)?)?;
+    ensure(sorted_lines(&first) == sorted_lines(EDGE_CASE_RECORDS_JSON), || {
+        format!("consumed unexpected records: {first}")
+    })?;
+    copy("two", &write_file(context, "two.json", &first)?)?;
     let second = back("two")?;
     ensure(sorted_lines(&second) == sorted_lines(&first.replace("\"one\"", "\"two\"")), || {
         format!("the copy differs: {second}")
     })?;
-    let slip = file(context, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
+    let slip = write_file(context, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
     let rejected = run_unchecked(cli.command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
     ensure(!rejected.status.success(), || "producing malformed input succeeded".to_owned())?;
     ensure_contains(&rejected.stderr, &["line 2", "`value`"])
@@ -53,36 +55,39 @@ fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError>
 
 /// Tests multiple topics, a pattern, headers, and the different ways to specify a start position.
 fn check_start_positions(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
-    cli.stdout(&["topic", "create", "days", "-p", "1"])?;
+    cli.run_for_stdout(&["topic", "create", "days", "-p", "1"])?;
     let day = |day: u32| {
         format!("{{\"value\":\"day {day}\",\"timestamp\":{}}}\n", 1_700_000_000_000_u64 + u64::from(day) * 86_400_000)
     };
     let days: String = (0..10).map(day).collect();
-    cli.run_with_stdin(&["produce", "days", "-i", "json", "-H", "source=meter"], &file(context, "days.json", &days)?)?;
+    cli.run_with_stdin(
+        &["produce", "days", "-i", "json", "-H", "source=meter"],
+        &write_file(context, "days.json", &days)?,
+    )?;
     for (from, first) in [("7", 7), ("-2", 8), ("@1700345600000", 4), ("2023-11-18T22:13:20Z", 4), ("30000d", 0)] {
-        let read = cli.stdout(&["consume", "days", "--from", from, "-n", "1", "-H"])?;
+        let read = cli.run_for_stdout(&["consume", "days", "--from", from, "-n", "1", "-H"])?;
         ensure(read == format!("source=meter\tday {first}\n"), || format!("--from {from} starts with {read:?}"))?;
     }
-    let both = cli.stdout(&["consume", "d.*s", "one", "--format", "%t\\n"])?;
+    let both = cli.run_for_stdout(&["consume", "d.*s", "one", "--format", "%t\\n"])?;
     ensure(both.matches("days").count() == 10 && both.matches("one").count() == 4, || format!("two topics: {both}"))?;
     cli.expect_failure(&["consume", "nothing.*"])?;
     ensure_contains(
-        &cli.stdout(&["topic", "offsets", "days", "--at", "2023-11-18"])?,
+        &cli.run_for_stdout(&["topic", "offsets", "days", "--at", "2023-11-18"])?,
         &["OFFSET", "days   0          4"],
     )?;
     cli.expect_failure(&["topic", "trim", "days", "--before", "11"])?;
-    let trimmed = cli.stdout(&["topic", "trim", "days", "--before", "2023-11-18", "-o", "json"])?;
+    let trimmed = cli.run_for_stdout(&["topic", "trim", "days", "--before", "2023-11-18", "-o", "json"])?;
     ensure_contains(&trimmed, &["\"start\":4,\"deleted_offsets\":4"])?;
-    let described = cli.stdout(&["topic", "describe", "days", "-o", "json"])?;
+    let described = cli.run_for_stdout(&["topic", "describe", "days", "-o", "json"])?;
     ensure_contains(&described, &["\"start\":4,\"end\":10,\"bytes\":", "\"records_per_second\":0.0"])?;
-    ensure_contains(&cli.stdout(&["topic", "describe", "days"])?, &["6 offsets", "records/s", "SIZE"])?;
-    cli.stdout(&["topic", "delete", "da.*"])?;
+    ensure_contains(&cli.run_for_stdout(&["topic", "describe", "days"])?, &["6 offsets", "records/s", "SIZE"])?;
+    cli.run_for_stdout(&["topic", "delete", "da.*"])?;
     cli.expect_failure(&["topic", "describe", "days"])
 }
 
 /// A group resumes after the last printed record, both with one member and with two.
-fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
-    cli.stdout(&["topic", "create", "turns", "-p", "2"])?;
+fn check_group_resumes(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+    cli.run_for_stdout(&["topic", "create", "turns", "-p", "2"])?;
     let records = |from: u32| {
         (from..from + 4)
             .map(|number| format!("{{\"value\":\"{number}\",\"partition\":{}}}\n", number % 2))
@@ -91,11 +96,11 @@ fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     let send = |from| {
         cli.run_with_stdin(
             &["produce", "turns", "-i", "json", "-p", "same"],
-            &file(context, "turns.json", &records(from))?,
+            &write_file(context, "turns.json", &records(from))?,
         )
     };
     send(0)?;
-    let consume_in_group = |more: &[&str]| cli.stdout(&[&["consume", "turns", "-g", "turns"], more].concat());
+    let consume_in_group = |more: &[&str]| cli.run_for_stdout(&[&["consume", "turns", "-g", "turns"], more].concat());
     let read = [consume_in_group(&["-n", "1"])?, consume_in_group(&["-n", "1"])?, consume_in_group(&[])?].concat();
     ensure(sorted_lines(&read) == ["0", "1", "2", "3"], || format!("successive group members read {read:?}"))?;
     ensure(consume_in_group(&[])?.is_empty(), || "the group reread records".to_owned())?;
@@ -112,7 +117,7 @@ fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     // The second member takes over one of the partitions, and nothing is read twice.
     let second = follow("second.log")?;
     let shared = || {
-        let described = cli.stdout(&["group", "describe", "turns", "-o", "json"])?;
+        let described = cli.run_for_stdout(&["group", "describe", "turns", "-o", "json"])?;
         Ok((described.matches("\"partitions\":{\"turns\":[").count() == 2).then_some(()))
     };
     conformance::process::poll_until(CLIENT_DEADLINE, || "two members do not share the partitions".to_owned(), shared)?;
@@ -133,12 +138,13 @@ fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
 }
 
 fn check_bench(cli: &Cli) -> Result<(), TestError> {
-    cli.stdout(&["topic", "create", "load", "-p", "1"])?;
-    let sent = cli.stdout(&["bench", "produce", "load", "-n", "3000", "-s", "100", "-r", "30000", "-o", "json"])?;
+    cli.run_for_stdout(&["topic", "create", "load", "-p", "1"])?;
+    let sent =
+        cli.run_for_stdout(&["bench", "produce", "load", "-n", "3000", "-s", "100", "-r", "30000", "-o", "json"])?;
     ensure_contains(&sent, &["\"records\":3000,\"bytes\":300000", "\"latency_ms\":{\"50%\":"])?;
-    ensure_contains(&cli.stdout(&["bench", "consume", "load"])?, &["3,000 records, 293.0 KiB in "])?;
+    ensure_contains(&cli.run_for_stdout(&["bench", "consume", "load"])?, &["3,000 records, 293.0 KiB in "])?;
     ensure_contains(
-        &cli.stdout(&["bench", "latency", "load", "-n", "20"])?,
+        &cli.run_for_stdout(&["bench", "latency", "load", "-n", "20"])?,
         &["20 records", "end-to-end latency in ms: 50% "],
     )
 }
@@ -156,7 +162,7 @@ pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
         (&["cluster", "api-versions"], &["broker 1", "Produce", "ApiVersions"]),
         (&["--brokers", &cli.address, "topic", "ls", "--json"], &[]),
     ] {
-        ensure_contains(&cli.stdout(words)?, parts).context(words.join(" "))?;
+        ensure_contains(&cli.run_for_stdout(words)?, parts).context(words.join(" "))?;
     }
     for (words, right) in [
         (&["topic", "--list"][..], "`thalweg topic list`"),
@@ -166,5 +172,5 @@ pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
         cli.expect_failure(words)?;
         ensure_contains(&run_unchecked(&mut cli.command(words), CLIENT_DEADLINE)?.stderr, &[right])?;
     }
-    ensure_contains(&cli.stdout(&["doctor"])?, &[]).context("doctor")
+    ensure_contains(&cli.run_for_stdout(&["doctor"])?, &[]).context("doctor")
 }

@@ -10,21 +10,21 @@
 use super::commands::{Cli, thalweg_binary};
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The load in records per second. Five groups read all records.
-const RECORDS: &str = "50";
-const PARTITIONS: &str = "4";
+const RECORDS_PER_SECOND: &str = "50";
+const PARTITION_COUNT: &str = "4";
 /// The timeout in seconds for client work that takes one second on an idle machine.
 const TIMEOUT_SECONDS: &str = "300";
 
 /// The nodes of the cluster, with IDs from 1.
 struct Cluster<'s, 'r> {
     ctx: &'s ScenarioContext<'r>,
-    plans: Vec<Plan>,
+    launch_configs: Vec<LaunchConfig>,
     nodes: Vec<Option<Node>>,
 }
 
@@ -39,34 +39,35 @@ impl<'s, 'r> Cluster<'s, 'r> {
             ("group.initial.rebalance.delay.ms", "0"),
         ];
         let plan = |kind: &BrokerKind| {
-            let plan = ctx.plan_for(*kind)?;
+            let plan = ctx.launch_config_for(*kind)?;
             Ok(configs.iter().fold(plan, |plan, (name, value)| plan.with_config(name, value)))
         };
-        let plans: Result<Vec<Plan>, TestError> = kinds.iter().map(plan).collect();
-        let plans: Vec<Plan> = Plan::static_cluster(plans?).into_iter().map(Plan::with_fast_startup).collect();
-        for plan in &plans {
+        let launch_configs: Result<Vec<LaunchConfig>, TestError> = kinds.iter().map(plan).collect();
+        let launch_configs: Vec<LaunchConfig> =
+            LaunchConfig::static_cluster(launch_configs?).into_iter().map(LaunchConfig::with_fast_startup).collect();
+        for plan in &launch_configs {
             // Format with Thalweg's tool even for a Kafka node: both implementations accept the result, and the tool
             // needs no JVM.
             plan.migrated_to(BrokerKind::Thalweg).format(ctx, &[])?;
         }
-        let child: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(ctx)).collect();
-        let serving = child?.into_iter().zip(&plans).map(|(child, plan)| {
+        let child: Result<Vec<ChildProcess>, TestError> = launch_configs.iter().map(|plan| plan.launch(ctx)).collect();
+        let serving = child?.into_iter().zip(&launch_configs).map(|(child, plan)| {
             let address = plan.await_ready(&child)?;
             Ok(Some(Node { kind: plan.kind, address, child, time_to_first_response: Duration::ZERO }))
         });
         let nodes = serving.collect::<Result<_, TestError>>()?;
-        Ok(Self { ctx, plans, nodes })
+        Ok(Self { ctx, launch_configs, nodes })
     }
 
     fn address(&self) -> String {
-        self.plans.iter().map(Plan::address).collect::<Vec<_>>().join(",")
+        self.launch_configs.iter().map(LaunchConfig::address).collect::<Vec<_>>().join(",")
     }
 
     /// Restarts a stopped node as the given implementation.
     fn restart_as(&mut self, id: usize, kind: BrokerKind) -> Result<(), TestError> {
-        let plan = self.plans[id - 1].migrated_to(kind);
+        let plan = self.launch_configs[id - 1].migrated_to(kind);
         self.nodes[id - 1] = Some(plan.start(self.ctx)?);
-        self.plans[id - 1] = plan;
+        self.launch_configs[id - 1] = plan;
         Ok(())
     }
 
@@ -98,7 +99,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
             done.insert(id);
             self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
         }
-        if self.plans.iter().all(|plan| plan.kind == kind) {
+        if self.launch_configs.iter().all(|plan| plan.kind == kind) {
             leading.await_exit(CLIENT_DEADLINE)?;
             ensure(leading.output_text().contains("all 3 nodes run "), || {
                 format!("unexpected output from `thalweg migrate`: {}", leading.output_text())
@@ -109,11 +110,11 @@ impl<'s, 'r> Cluster<'s, 'r> {
 
     /// Restarts each node with the same implementation, waiting for its replicas to catch up before the next.
     fn restart_all(&mut self, cli: &Cli) -> Result<(), TestError> {
-        for id in 1..=self.plans.len() {
-            let kind = self.plans[id - 1].kind;
+        for id in 1..=self.launch_configs.len() {
+            let kind = self.launch_configs[id - 1].kind;
             self.take_node(id)?.stop()?;
             self.restart_as(id, kind)?;
-            let is_healthy = || Ok(cli.stdout(&["cluster", "health"]).ok());
+            let is_healthy = || Ok(cli.run_for_stdout(&["cluster", "health"]).ok());
             poll_until(CLIENT_DEADLINE, || format!("node {id} did not catch up"), is_healthy)?;
             self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
         }
@@ -123,14 +124,16 @@ impl<'s, 'r> Cluster<'s, 'r> {
     /// Prints, for each client, the longest time that it made no progress since the previous call.
     fn report_pauses(&self, event: &str) -> Result<(), TestError> {
         self.await_client_progress("20")?;
-        let pauses = self.ctx.java(|java| java.peer(&["bystanders-pauses"]))?;
+        let pauses = self.ctx.with_shared_jvm(|java| java.run_peer_command(&["bystanders-pauses"]))?;
         self.ctx.report_measurement(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
         Ok(())
     }
 
     /// Waits until `records` more records are written and every group has read them.
     fn await_client_progress(&self, records: &str) -> Result<(), TestError> {
-        self.ctx.java(|java| java.peer(&["bystanders-await", records, TIMEOUT_SECONDS])).map(drop)
+        self.ctx
+            .with_shared_jvm(|java| java.run_peer_command(&["bystanders-await", records, TIMEOUT_SECONDS]))
+            .map(drop)
     }
 }
 
@@ -143,11 +146,13 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
     let mut cluster = Cluster::start(context, &first)?;
     let cli = Cli { binary: exe, address: cluster.address() };
     for topic in ["rides", "copies", "streamed"] {
-        let words = ["create", &cli.address, topic, PARTITIONS, "3", "min.insync.replicas=2"];
-        context.java(|java| java.peer(&words))?;
+        let words = ["create", &cli.address, topic, PARTITION_COUNT, "3", "min.insync.replicas=2"];
+        context.with_shared_jvm(|java| java.run_peer_command(&words))?;
     }
     let state = context.path("streams-state").display().to_string();
-    context.java(|java| java.peer(&["bystanders-start", &cli.address, PARTITIONS, RECORDS, &state]))?;
+    context.with_shared_jvm(|java| {
+        java.run_peer_command(&["bystanders-start", &cli.address, PARTITION_COUNT, RECORDS_PER_SECOND, &state])
+    })?;
     cluster.report_pauses("the clients have started")?;
     if kills.is_some() {
         cluster.restart_all(&cli)?;
@@ -167,10 +172,10 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
         cluster.restart_as(id, kind)?;
         // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
         cluster.await_client_progress(&(1 + 37 * (kill % 7)).to_string())?;
-        cli.stdout(&["topic", "list"])?;
+        cli.run_for_stdout(&["topic", "list"])?;
         println!("kill {kill}: node {id} restarted as {kind:?}");
     }
-    let output = context.java(|java| java.peer(&["bystanders-finish", TIMEOUT_SECONDS]))?;
+    let output = context.with_shared_jvm(|java| java.run_peer_command(&["bystanders-finish", TIMEOUT_SECONDS]))?;
     context.report_measurement(output.trim());
     (1..=first.len()).try_for_each(|id| cluster.take_node(id)?.stop())
 }

@@ -10,9 +10,9 @@ use std::io::{BufRead, BufReader, Read, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
-const SCHEMAS: usize = 10_000;
+const SCHEMA_COUNT: usize = 10_000;
 const LOOKUP_COUNT: usize = 10_000;
-const RECORDS: usize = 100_000;
+const RECORD_COUNT: usize = 100_000;
 /// The number of records per HTTP request.
 const RECORDS_PER_REQUEST: usize = 100;
 
@@ -39,36 +39,40 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
         parse_child_cpu_seconds(&output)
     };
     let file = context.path("schemas.json");
-    std::fs::write(&file, schemas()).context("writing schemas")?;
+    std::fs::write(&file, generate_schema_export()).context("writing schemas")?;
     thalweg(&format!("schema import {} > /dev/null", file.display()))?;
     let start = now();
-    thalweg(&format!("schema show --id {SCHEMAS} > /dev/null"))?;
+    thalweg(&format!("schema show --id {SCHEMA_COUNT} > /dev/null"))?;
     let read = start.elapsed().as_millis();
 
     let mut client = Client::new(&registry)?;
     let before = cpu_seconds(node.pid())?;
     for number in 0..LOOKUP_COUNT {
-        client.request(&format!("GET /schemas/ids/{} HTTP/1.1", number * 7 % SCHEMAS + 1), "application/json", "")?;
+        client.request(
+            &format!("GET /schemas/ids/{} HTTP/1.1", number * 7 % SCHEMA_COUNT + 1),
+            "application/json",
+            "",
+        )?;
     }
     let lookup_us = (cpu_seconds(node.pid())? - before) * 1e6 / LOOKUP_COUNT as f64;
     context.report_measurement(&format!(
-        "{SCHEMAS} schemas loaded in {read} ms, including process startup; a lookup by ID takes {lookup_us:.1} us of CPU"
+        "{SCHEMA_COUNT} schemas loaded in {read} ms, including process startup; a lookup by ID takes {lookup_us:.1} us of CPU"
     ));
 
     let value = format!("{{\"city\":\"lagos\",\"km\":7,\"note\":\"{}\"}}", "x".repeat(66));
     let lines = context.path("records.txt");
-    std::fs::write(&lines, format!("{value}\n").repeat(RECORDS)).context("writing records")?;
+    std::fs::write(&lines, format!("{value}\n").repeat(RECORD_COUNT)).context("writing records")?;
     let before = cpu_seconds(node.pid())?;
     let native = thalweg(&format!("produce by-client {}", lines.display()))?;
     let by_client = native + cpu_seconds(node.pid())? - before;
     let records = vec![format!("{{\"value\":{value}}}"); RECORDS_PER_REQUEST].join(",");
     let (mut client, body) = (Client::new(&proxy)?, format!("{{\"records\":[{records}]}}"));
     let before = cpu_seconds(node.pid())?;
-    for _ in 0..RECORDS / RECORDS_PER_REQUEST {
+    for _ in 0..RECORD_COUNT / RECORDS_PER_REQUEST {
         client.request("POST /topics/by-http HTTP/1.1", "application/vnd.kafka.json.v2+json", &body)?;
     }
     let by_http = cpu_seconds(node.pid())? - before;
-    let rate = |seconds: f64| RECORDS as f64 / seconds / 1e3;
+    let rate = |seconds: f64| RECORD_COUNT as f64 / seconds / 1e3;
     context.report_measurement(&format!(
         "thousands of 100 B records per CPU second, client and node combined: {:.0} over HTTP, {:.0} with `thalweg \
          produce`, ratio {:.2}",
@@ -81,9 +85,9 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
 }
 
 /// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.
-fn schemas() -> String {
+fn generate_schema_export() -> String {
     let mut lines = String::new();
-    for number in 1..=SCHEMAS {
+    for number in 1..=SCHEMA_COUNT {
         let field =
             |at: usize| format!(r#"{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"#);
         let fields: Vec<String> = (0..10).map(field).collect();

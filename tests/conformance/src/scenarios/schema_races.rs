@@ -3,41 +3,43 @@
 use super::schema_benchmarks::Client;
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Plan};
+use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-const NODES: usize = 3;
-/// The number of schemas, unless [`COUNT`] overrides it. A thousand take a minute.
-const SCHEMAS: usize = 100;
-const COUNT: &str = "THALWEG_REGISTRATIONS";
+const NODE_COUNT: usize = 3;
+/// The number of schemas, unless [`SCHEMA_COUNT_ENV`] overrides it. A thousand take a minute.
+const DEFAULT_SCHEMA_COUNT: usize = 100;
+const SCHEMA_COUNT_ENV: &str = "THALWEG_REGISTRATIONS";
 /// The number of concurrent clients, spread over the nodes.
-const CLIENTS: usize = 48;
+const CLIENT_COUNT: usize = 48;
 
 /// Each schema gets a unique ID that every surviving registry knows. No ID is assigned twice or lost.
 pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
-    let count = std::env::var(COUNT).ok().and_then(|count| count.parse().ok()).unwrap_or(SCHEMAS);
-    let registries: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", context.port())).collect();
+    let count =
+        std::env::var(SCHEMA_COUNT_ENV).ok().and_then(|count| count.parse().ok()).unwrap_or(DEFAULT_SCHEMA_COUNT);
+    let registries: Vec<String> = (0..NODE_COUNT).map(|_| format!("127.0.0.1:{}", context.reserve_port())).collect();
     // A registry's right to write schemas is held in transaction state, so replicate that state to all three nodes to
     // make it survive the kill.
     let plan = |registry: &String| {
-        let plan = context.plan_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
+        let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))
     };
-    let plans = Plan::static_cluster(registries.iter().map(plan).collect::<Result<Vec<Plan>, TestError>>()?);
+    let plans =
+        LaunchConfig::static_cluster(registries.iter().map(plan).collect::<Result<Vec<LaunchConfig>, TestError>>()?);
     plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
     let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<ChildProcess>, TestError>>()?;
     plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
 
     let (next, (confirmed, ids)) = (AtomicUsize::new(0), sync_channel(count));
     let assigned_ids = std::thread::scope(|scope| {
-        for client in 0..CLIENTS {
+        for client in 0..CLIENT_COUNT {
             let (next, confirmed, registries) = (&next, confirmed.clone(), &registries);
             scope.spawn(move || register((next, count), registries, client, &confirmed));
         }
@@ -47,7 +49,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
             let (number, id): (usize, i64) = confirmation?;
             assigned_ids.insert(number, id);
             if assigned_ids.len() == count / 3 {
-                running[NODES - 1].send_sigkill()?;
+                running[NODE_COUNT - 1].send_sigkill()?;
             }
         }
         Ok::<_, TestError>(assigned_ids)
@@ -55,7 +57,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     ensure(assigned_ids.len() == count, || format!("{} of {count} schemas have an ID", assigned_ids.len()))?;
     let by_id: BTreeMap<i64, usize> = assigned_ids.iter().map(|(number, id)| (*id, *number)).collect();
     ensure(by_id.len() == count, || format!("{count} schemas have {} distinct IDs", by_id.len()))?;
-    for registry in &registries[..NODES - 1] {
+    for registry in &registries[..NODE_COUNT - 1] {
         let mut client = Client::new(registry)?;
         for (id, number) in &by_id {
             let response = client.request(&format!("GET /schemas/ids/{id}/schema HTTP/1.1"), "", "")?;

@@ -27,10 +27,10 @@ struct Client {
 }
 
 /// Returns the available clients.
-fn clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
+fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
     type ClientCommandResult = Result<Vec<PathBuf>, TestError>;
     let python = || -> ClientCommandResult {
-        Ok(vec![external_tools::python()?, external_tools::manifests_dir().join("python_schemas.py")])
+        Ok(vec![external_tools::python_with_clients()?, external_tools::manifests_dir().join("python_schemas.py")])
     };
     let mut found: Vec<(&str, &[&str], ClientCommandResult)> = vec![
         ("python", &FORMATS, python()),
@@ -43,7 +43,7 @@ fn clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
     }
     let mut clients = Vec::new();
     for (name, formats, command) in found {
-        clients.extend(context.peer(name, command)?.map(|command| Client { name, formats, command }));
+        clients.extend(context.tool_or_skip(name, command)?.map(|command| Client { name, formats, command }));
     }
     Ok(clients)
 }
@@ -65,7 +65,7 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
-    let (exe, clients) = (thalweg_binary(context)?, clients(context)?);
+    let (exe, clients) = (thalweg_binary(context)?, available_clients(context)?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
@@ -138,7 +138,7 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
-    let (exe, python) = (thalweg_binary(context)?, external_tools::python()?);
+    let (exe, python) = (thalweg_binary(context)?, external_tools::python_with_clients()?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
@@ -182,7 +182,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema validation".to_owned()));
     }
-    let (exe, python) = (thalweg_binary(context)?, external_tools::python()?);
+    let (exe, python) = (thalweg_binary(context)?, external_tools::python_with_clients()?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);

@@ -16,7 +16,7 @@ const SHARE_GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGrou
 const CONSOLE_SHARE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 
 pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = table::plan(context.plan()?).start(context)?;
+    let node = table::with_table_configs(context.launch_config()?).start(context)?;
     let mut peer = TablePeer::start("librdkafka", &node.address, &[], &context.dir)?;
     let mut order = |command: &str, expected: &str| {
         let output = peer.run_command(command)?;
@@ -25,11 +25,11 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
     order("create jobs 1", "created")?;
     order("rules workers share.auto.offset.reset=earliest", "altered")?;
     order("batch jobs 3 job", "filled 3")?;
-    context.java(|java| {
+    context.with_shared_jvm(|java| {
         let mut tools = ShareGroupTools { java, address: &node.address };
         tools.consume(&["--release"], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
         tools.await_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
-        tools.reset(&["--to-earliest"], "0")?;
+        tools.reset_offsets(&["--to-earliest"], "0")?;
         tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
         // A reset clears the delivery counts.
         tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
@@ -42,8 +42,8 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
         ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
         order("part one", "left")?;
         tools.await_row(&["--list", "--state"], &["workers", "Empty"])?;
-        tools.reset(&["--to-latest"], "3")?;
-        tools.reset(&["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "0")?;
+        tools.reset_offsets(&["--to-latest"], "3")?;
+        tools.reset_offsets(&["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "0")?;
         tools.await_row(&["--delete-offsets", "--group", "workers", "--topic", "jobs"], &["jobs", "Successful"])?;
         ensure_contains(&tools.run_tool(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
         ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["was successful"])?;
@@ -79,7 +79,7 @@ impl ShareGroupTools<'_> {
         })
     }
 
-    fn reset(&mut self, options: &[&str], offset: &str) -> Result<(), TestError> {
+    fn reset_offsets(&mut self, options: &[&str], offset: &str) -> Result<(), TestError> {
         let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], options].concat();
         self.await_row(&args, &["workers", "jobs", "0", offset])
     }

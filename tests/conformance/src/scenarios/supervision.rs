@@ -2,11 +2,11 @@
 //! broker, and no service may keep running after the broker exits.
 
 use super::commands::thalweg_binary;
-use super::metrics::{get, reserve_address};
+use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked, signal};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked, send_signal};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -23,7 +23,7 @@ struct Node {
     sql: String,
 }
 
-fn server(context: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, TestError> {
+fn server_command(context: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no service processes".to_owned()));
     }
@@ -43,7 +43,7 @@ impl Node {
             &format!("thalweg.sql.listen={sql}"),
             config,
         ];
-        let process = ChildProcess::start(&mut server(context, &configs)?, &context.path("node.log"))?;
+        let process = ChildProcess::start(&mut server_command(context, &configs)?, &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
         Ok(Node { binary: thalweg_binary(context)?, process, bootstrap, metrics, registry, sql })
     }
@@ -60,7 +60,7 @@ impl Node {
             CLIENT_DEADLINE,
             || format!("{service} is not up after {restarts} restarts"),
             || {
-                let (status, report) = get(&self.metrics, "/healthz")?;
+                let (status, report) = http_get(&self.metrics, "/healthz")?;
                 ensure(status.contains(" 200 "), || format!("a service makes the broker unhealthy: {report}"))?;
                 let parse = |line: &str| {
                     let (pid, rest) = line.strip_prefix(&format!("{service}: up, pid "))?.split_once(", ")?;
@@ -73,7 +73,7 @@ impl Node {
 
     fn check_services(&self) -> Result<(), TestError> {
         for (address, path) in [(&self.registry, "/subjects"), (&self.sql, "/info")] {
-            let (status, body) = get(address, path)?;
+            let (status, body) = http_get(address, path)?;
             ensure(status.contains(" 200 "), || format!("{path}: {status} {body}"))?;
         }
         Ok(())
@@ -112,20 +112,20 @@ pub(super) fn services_restart_and_exit_with_node(context: &ScenarioContext<'_>)
     let producer = node.start_producer(context)?;
     for restarts in 0..3 {
         for service in ["services", "sql"] {
-            signal(node.await_up(service, restarts)?.0, Signal::KILL)?;
+            send_signal(node.await_up(service, restarts)?.0, Signal::KILL)?;
             node.await_up(service, restarts + 1)?;
             node.check_services()?;
         }
     }
     node.check_producer(context, &producer)?;
-    let (_, metrics) = get(&node.metrics, "/metrics")?;
+    let (_, metrics) = http_get(&node.metrics, "/metrics")?;
     for series in [r#"thalweg_service_up{service="sql"} 1"#, r#"thalweg_service_restarts_total{service="sql"} 3"#] {
         ensure(metrics.contains(series), || format!("/metrics lacks {series}"))?;
     }
     ensure(context.path("data/__cluster_metadata-0/sql").is_dir(), || "SQL state is not in the data dir".to_owned())?;
     let children = [node.await_up("services", 3)?.0, node.await_up("sql", 3)?.0];
     // Signal only the node, not its process group.
-    signal(node.process.pid(), Signal::KILL)?;
+    send_signal(node.process.pid(), Signal::KILL)?;
     poll_until(
         CLIENT_DEADLINE,
         || "a service outlived its node".to_owned(),
@@ -168,7 +168,8 @@ pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(
         (&["thalweg.sql.postgres.listen=127.0.0.1:0"], "needs thalweg.sql.listen"),
         (&["thalweg.sql.listen=127.0.0.1:0", "thalweg.sql.state.dir=/dev/null/sql"], "set thalweg.sql.state.dir"),
     ] {
-        let failure = run(&mut server(context, configs)?, CLIENT_DEADLINE).err().map(|error| format!("{error:?}"));
+        let failure =
+            run(&mut server_command(context, configs)?, CLIENT_DEADLINE).err().map(|error| format!("{error:?}"));
         ensure(failure.as_ref().is_some_and(|text| text.contains(message)), || format!("{configs:?}: {failure:?}"))?;
     }
     Ok(())

@@ -4,10 +4,10 @@
 //! If the target is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are recorded as
 //! the expectations.
 
-use crate::table::{FILES, Row, TargetNodes, parse, serialize_rows};
+use crate::table::{Row, TABLE_FILES, TargetNodes, parse, serialize_rows};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::{ScenarioContext, workspace_root};
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{ChildProcess, now};
 use conformance::table_peer::{CLIENT_FAMILIES, EXTRA_FAMILIES, TablePeer};
 use conformance::wire;
@@ -35,10 +35,10 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
             nodes.parse().map_err(|_| TestError::Failed(format!("{nodes} is not a valid node count")))?,
         );
     }
-    let plan = plan(context.plan()?);
+    let plan = with_table_configs(context.launch_config()?);
     let node = plan.start(context)?;
     if std::env::var_os("THALWEG_CONFORMANCE_RECORD").is_some() {
-        return record(context, &plan, &node);
+        return record_expectations(context, &plan, &node);
     }
     let outcomes = collect_outcomes(context, plan.kind, &node.address, &TargetNodes::single_node(&plan.data))?;
     check_outcomes(context, &outcomes)?;
@@ -47,7 +47,7 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
         .chain(EXTRA_FAMILIES)
         .all(|family| outcomes.iter().any(|(_, client, _)| client == family));
     if everyone && plan.kind == BrokerKind::Thalweg {
-        crate::diff::check_page(&rows()?, &outcomes)?;
+        crate::diff::check_page(&load_rows()?, &outcomes)?;
     }
     node.stop()
 }
@@ -55,17 +55,19 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
 /// Runs the table on a cluster. Every topic, including the internal ones, has a replica on each node, and a majority
 /// must be in sync.
 fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), TestError> {
-    let replicated = |plan: Plan| {
+    let replicated = |plan: LaunchConfig| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
         let plan = plan.with_config("min.insync.replicas", &(nodes / 2 + 1).to_string());
         topics
             .iter()
             .fold(plan, |plan, topic| plan.with_config(&format!("{topic}.replication.factor"), &nodes.to_string()))
     };
-    let plans: Result<Vec<Plan>, TestError> = (0..nodes).map(|_| context.plan().map(plan).map(replicated)).collect();
-    let (plans, running) = Plan::start_cluster(plans?, context)?;
+    let plans: Result<Vec<LaunchConfig>, TestError> =
+        (0..nodes).map(|_| context.launch_config().map(with_table_configs).map(replicated)).collect();
+    let (plans, running) = LaunchConfig::start_cluster(plans?, context)?;
     let [first, others @ ..] = &plans[..] else { return fail("a cluster needs at least one node") };
-    let site = TargetNodes { data: first.data.clone(), other_addresses: others.iter().map(Plan::address).collect() };
+    let site =
+        TargetNodes { data: first.data.clone(), other_addresses: others.iter().map(LaunchConfig::address).collect() };
     check_outcomes(context, &collect_outcomes(context, first.kind, &first.address(), &site)?)?;
     running.into_iter().try_for_each(ChildProcess::kill)
 }
@@ -90,7 +92,7 @@ fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<
 }
 
 /// Adds the configuration that the rows expect.
-pub(crate) fn plan(plan: Plan) -> Plan {
+pub(crate) fn with_table_configs(plan: LaunchConfig) -> LaunchConfig {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     plan.with_default_retention()
         .with_config("group.initial.rebalance.delay.ms", "0")
@@ -113,13 +115,13 @@ pub(crate) fn collect_outcomes(
     address: &str,
     site: &TargetNodes,
 ) -> Result<Outcomes, TestError> {
-    let rows = rows()?;
+    let rows = load_rows()?;
     let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
     let dir = context.path(&format!("{kind:?}"));
     std::fs::create_dir_all(&dir).context(dir.display())?;
     let mut peers = Vec::new();
     for family in CLIENT_FAMILIES.iter().chain(EXTRA_FAMILIES) {
-        peers.extend(context.peer(family, TablePeer::start(family, address, &[], &dir))?);
+        peers.extend(context.tool_or_skip(family, TablePeer::start(family, address, &[], &dir))?);
     }
     ensure(!peers.is_empty(), || "no client is available".to_owned())?;
     let writers: Vec<&'static str> = peers.iter().map(|peer| peer.family).collect();
@@ -156,7 +158,7 @@ fn run_row(row: &Row, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) 
         return RowOutcome::UnsupportedByBroker;
     }
     let started = now();
-    let outcome = match row.limit(peer.family) {
+    let outcome = match row.skip_reason(peer.family) {
         Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
         None => to_outcome(row.run(peer, site)),
     };
@@ -186,9 +188,9 @@ fn read_other_clients_topics(
 ) -> Outcomes {
     let mut outcomes = Outcomes::new();
     let family = reader.family;
-    let wrote = |writer: &&&str| **writer != family && row.applies_to(writer) && row.limit(writer).is_none();
+    let wrote = |writer: &&&str| **writer != family && row.applies_to(writer) && row.skip_reason(writer).is_none();
     for writer in writers.iter().filter(wrote) {
-        let outcome = match row.limit(&format!("{family}<{writer}")) {
+        let outcome = match row.skip_reason(&format!("{family}<{writer}")) {
             Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
             None => to_outcome(row.check_read_by(reader, writer, site)),
         };
@@ -202,25 +204,25 @@ fn table_dir() -> PathBuf {
 }
 
 /// Parses the rows of all table files.
-pub(crate) fn rows() -> Result<Vec<Row>, TestError> {
+pub(crate) fn load_rows() -> Result<Vec<Row>, TestError> {
     let mut rows = Vec::new();
-    for file in FILES {
+    for file in TABLE_FILES {
         let path = table_dir().join(file);
         rows.extend(parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?);
     }
     Ok(rows)
 }
 
-fn record(context: &ScenarioContext<'_>, plan: &Plan, node: &Node) -> Result<(), TestError> {
+fn record_expectations(context: &ScenarioContext<'_>, plan: &LaunchConfig, node: &Node) -> Result<(), TestError> {
     if plan.kind != BrokerKind::Kafka {
         return fail("expectations are recorded from Kafka: THALWEG_CONFORMANCE_TARGET=kafka");
     }
     let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
-    for file in FILES {
+    for file in TABLE_FILES {
         let path = table_dir().join(file);
         let mut rows = parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?;
         rows.iter_mut().try_for_each(|row| {
-            row.record(&mut java, &TargetNodes::single_node(&plan.data)).context(row.name.clone())
+            row.record_expectations(&mut java, &TargetNodes::single_node(&plan.data)).context(row.name.clone())
         })?;
         std::fs::write(&path, serialize_rows(&rows)).context(path.display())?;
     }

@@ -21,28 +21,29 @@ const SEGMENT_BYTES: u64 = 6_000_000;
 /// A topic name so long that Apache Kafka would upload none of the topic's segments with a plugin that records object
 /// locations. Thalweg must upload them regardless.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
-const STORE: &str = "thalweg-tiers";
+const BUCKET_NAME: &str = "thalweg-tiers";
 /// The number of bytes that the proxy forwards at a time when it fragments requests.
 const FRAGMENT_BYTES: usize = 500;
 /// Azurite's default account. Its key is published in the Azurite manual.
 const AZURITE_ACCOUNT: &str = "devstoreaccount1";
-const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
+const AZURITE_ACCOUNT_KEY: &str =
+    "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
 /// Tests tiered storage with an S3 store that often fails. All written records must be readable, including after the
 /// topic is deleted and restored. At the end, no objects may remain in the store.
 pub(super) fn works_with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let (python, port) = (external_tools::moto()?, context.port());
+    let (python, port) = (external_tools::python_with_moto()?, context.reserve_port());
     let mut command = Command::new(python);
     command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
     let s3 = ChildProcess::start(&mut command, &context.path("moto.log"))?;
     await_port(port)?;
-    let url = format!("http://127.0.0.1:{port}/{STORE}");
+    let url = format!("http://127.0.0.1:{port}/{BUCKET_NAME}");
     run(Command::new("curl").args(["-sSf", "-X", "PUT", &url]), CLIENT_DEADLINE)?;
     let proxy = FaultyProxy::start(port)?;
     let node = [
         "rsm.config.storage.backend.class=S3Storage".to_owned(),
-        format!("rsm.config.storage.s3.bucket.name={STORE}"),
+        format!("rsm.config.storage.s3.bucket.name={BUCKET_NAME}"),
         format!("rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{}", proxy.port),
         "rsm.config.storage.s3.path.style.access.enabled=true".to_owned(),
         "rsm.config.storage.s3.region=us-east-1".to_owned(),
@@ -60,7 +61,7 @@ pub(super) fn works_with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), T
 
 pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let (script, port) = (external_tools::azurite()?, context.port().to_string());
+    let (script, port) = (external_tools::azurite_script()?, context.reserve_port().to_string());
     let mut command = Command::new("node");
     command.arg(script).args([
         "--silent",
@@ -79,8 +80,8 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
         command.arg(external_tools::manifests_dir().join("stores/azure.py")).args([
             &url,
             AZURITE_ACCOUNT,
-            KEY,
-            STORE,
+            AZURITE_ACCOUNT_KEY,
+            BUCKET_NAME,
             action,
         ]);
         run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
@@ -88,9 +89,9 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
     request("make")?;
     let node = [
         "rsm.config.storage.backend.class=AzureBlobStorage".to_owned(),
-        format!("rsm.config.storage.azure.container.name={STORE}"),
+        format!("rsm.config.storage.azure.container.name={BUCKET_NAME}"),
         format!(
-            "rsm.config.storage.azure.connection.string=AccountName={AZURITE_ACCOUNT};AccountKey={KEY};BlobEndpoint={url}"
+            "rsm.config.storage.azure.connection.string=AccountName={AZURITE_ACCOUNT};AccountKey={AZURITE_ACCOUNT_KEY};BlobEndpoint={url}"
         ),
         "rsm.config.storage.azure.upload.block.size=5242880".to_owned(),
     ];
@@ -136,14 +137,14 @@ fn check_tiered_topic(
     let cli = Cli { binary: exe, address };
     let segment = format!("segment.bytes={SEGMENT_BYTES}");
     let tiered = ["-c", "remote.storage.enable=true", "-c", "local.retention.bytes=1", "-c", &segment];
-    cli.stdout(&[&["topic", "create", TOPIC, "-p", "1"][..], &tiered].concat())?;
+    cli.run_for_stdout(&[&["topic", "create", TOPIC, "-p", "1"][..], &tiered].concat())?;
     let lines = |range: std::ops::Range<usize>| range.map(|number| format!("{number:0>1000}\n")).collect::<String>();
     let file = context.path("records.txt");
     std::fs::write(&file, lines(0..RECORDS)).context(file.display())?;
     cli.run_with_stdin(&["produce", TOPIC], &file)?;
     await_local_segments_deleted(&context.dir.join("data").join(format!("{TOPIC}-0")))?;
     let read = |count: usize| {
-        cli.stdout(&["consume", TOPIC, "--from", "earliest", "-n", &count.to_string(), "--format", "%s\\n"])
+        cli.run_for_stdout(&["consume", TOPIC, "--from", "earliest", "-n", &count.to_string(), "--format", "%s\\n"])
     };
     let same = |text: &str, count| {
         ensure(text.trim_end() == lines(0..count).trim_end(), || {
@@ -153,24 +154,24 @@ fn check_tiered_topic(
     same(&read(RECORDS)?, RECORDS)?;
     same(&String::from_utf8_lossy(&consume_with_java_console(context, &cli.address, TOPIC, RECORDS)?), RECORDS)
         .context("Java")?;
-    let mut kcat = Command::new(external_tools::kcat()?);
+    let mut kcat = Command::new(external_tools::kcat_binary()?);
     kcat.args(["-b", &cli.address, "-t", TOPIC, "-C", "-e", "-q", "-o", "beginning"]);
     same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORDS).context("librdkafka")?;
-    cli.stdout(&["topic", "delete", TOPIC])?;
-    let deleted = cli.stdout(&["topic", "list", "--deleted"])?;
+    cli.run_for_stdout(&["topic", "delete", TOPIC])?;
+    let deleted = cli.run_for_stdout(&["topic", "list", "--deleted"])?;
     ensure(deleted.contains(TOPIC), || format!("unexpected list of deleted topics: {deleted}"))?;
-    let back = cli.stdout(&["topic", "undelete", TOPIC])?;
+    let back = cli.run_for_stdout(&["topic", "undelete", TOPIC])?;
     ensure(back.contains(&format!("restored topic {TOPIC} with 1 partition,")), || back)?;
-    let described = cli.stdout(&["topic", "describe", TOPIC])?;
+    let described = cli.run_for_stdout(&["topic", "describe", TOPIC])?;
     ensure(described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"), || described)?;
-    let end = cli.stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
+    let end = cli.run_for_stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
     let end: serde_json::Value = serde_json::from_str(end.lines().next().unwrap_or_default())
         .map_err(|error| TestError::Failed(format!("{error}: {end}")))?;
     let count = end["end"].as_u64().and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
     ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || format!("only {count} records were restored: {end}"))?;
     same(&read(count)?, count)?;
-    cli.stdout(&["config", "set", "--broker", "default", "thalweg.remote.log.deleted.topic.retention.ms=0"])?;
-    cli.stdout(&["topic", "delete", TOPIC])?;
+    cli.run_for_stdout(&["config", "set", "--broker", "default", "thalweg.remote.log.deleted.topic.retention.ms=0"])?;
+    cli.run_for_stdout(&["topic", "delete", TOPIC])?;
     poll_until(CLIENT_DEADLINE, || "objects are left in the store".to_owned(), || Ok((objects()? == 0).then_some(())))?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }

@@ -1,6 +1,6 @@
 //! A standalone offset committer. Its offsets only increase, and it fetches them after every commit.
 
-use super::{Cast, Client, SharedState, TOPIC};
+use super::{Client, LoadProfile, SharedState, TOPIC};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::TestError;
@@ -16,7 +16,7 @@ pub(super) struct OffsetCommitClient {
 }
 
 impl OffsetCommitClient {
-    pub(super) fn new(group: u32, cast: &Cast) -> OffsetCommitClient {
+    pub(super) fn new(group: u32, cast: &LoadProfile) -> OffsetCommitClient {
         OffsetCommitClient { group, partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(), next: 1 }
     }
 
@@ -31,10 +31,14 @@ impl OffsetCommitClient {
         let offsets: Vec<(i32, i64)> = self.partitions.iter().map(|partition| (*partition, offset)).collect();
         let invoked = world.tick();
         let response = connection
-            .send(&messages::commit(&name(group), TOPIC, &offsets))
+            .send(&messages::offset_commit(&group_name(group), TOPIC, &offsets))
             .and_then(|()| world.receive_response(connection));
         let completed = world.tick();
-        let codes = response.as_deref().ok().and_then(|body| messages::committed(body).ok()).unwrap_or_default();
+        let codes = response
+            .as_deref()
+            .ok()
+            .and_then(|body| messages::parse_offset_commit_response(body).ok())
+            .unwrap_or_default();
         for partition in &self.partitions {
             let acked = codes.iter().any(|(index, code)| index == partition && *code == 0);
             let span = Span { invoked, completed: if acked { completed } else { Tick::MAX } };
@@ -49,7 +53,7 @@ impl OffsetCommitClient {
         world: &SharedState,
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
-        let request = messages::offsets(&name(self.group), TOPIC, &self.partitions);
+        let request = messages::offset_fetch(&group_name(self.group), TOPIC, &self.partitions);
         let (span, body) = world.send_timed(connection, &request)?;
         for (partition, (error, offset)) in messages::offsets_read(&body)? {
             if error == 0 {
@@ -60,7 +64,7 @@ impl OffsetCommitClient {
     }
 }
 
-fn name(group: u32) -> String {
+fn group_name(group: u32) -> String {
     format!("group-{group}")
 }
 
@@ -72,7 +76,7 @@ impl Client for OffsetCommitClient {
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
         while world.gate.is_open() && !world.is_draining() {
-            let found = connection.call(&messages::find_coordinator(&name(self.group)))?;
+            let found = connection.call(&messages::find_coordinator(&group_name(self.group)))?;
             if messages::parse_find_coordinator(&found)?.0 == 0 {
                 self.fetch_offsets(connection, world, events)?;
                 self.commit(connection, world, events)?;

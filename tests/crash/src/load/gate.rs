@@ -155,7 +155,7 @@ impl ClientGate {
         self.wait(deadline, |state| state.active_clients == 0 && state.idle_clients.len() >= clients)
     }
 
-    pub(super) fn end(&self) {
+    pub(super) fn shut_down(&self) {
         self.lock().is_shut_down = true;
         self.changed.notify_all();
     }

@@ -1,25 +1,25 @@
 //! An idempotent acks=all producer that retries unacknowledged batches in order, like Kafka's client with default
 //! settings. It keeps many requests in flight, so that a crash finds its pipeline full.
 
-use super::{Cast, Client, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
+use super::{Client, LoadProfile, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
 use crate::rng::Rng;
-use crate::wire::batch::{Producer, build};
+use crate::wire::batch::{ProducerFields, build};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::error::{TestError, ensure, fail};
-use history_checker::{Acks, Event, ProduceOutcome, Span, Tick, Value};
+use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
 use std::collections::VecDeque;
 
 /// The maximum number of in-flight batches per partition: Kafka's limit, and the number that the broker remembers per
 /// producer.
-const WINDOW: usize = 5;
+const MAX_IN_FLIGHT_PER_PARTITION: usize = 5;
 /// The maximum number of in-flight requests.
 const MAX_IN_FLIGHT: usize = 24;
 /// The value at which Kafka's sequence numbers wrap. No test gets that far.
 const SEQUENCE_MAX: u64 = 1 << 31;
 
 /// An unacknowledged batch.
-struct Pending {
+struct PendingBatch {
     first_counter: u64,
     count: u64,
     bytes: Vec<u8>,
@@ -31,7 +31,7 @@ struct Pending {
 struct PartitionBatchQueue {
     partition: i32,
     next: u64,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBatch>,
     /// Whether sending to this partition is suspended until the client reconnects. It is set when a batch is rejected,
     /// for example because the log directory is offline or the topic does not exist yet.
     is_suspended: bool,
@@ -52,7 +52,7 @@ pub(super) struct IdempotentProducer {
 }
 
 impl IdempotentProducer {
-    pub(super) fn new(producer_index: u32, cast: &Cast, seed: u64) -> IdempotentProducer {
+    pub(super) fn new(producer_index: u32, cast: &LoadProfile, seed: u64) -> IdempotentProducer {
         let queue =
             |partition| PartitionBatchQueue { partition, next: 0, pending: VecDeque::new(), is_suspended: false };
         IdempotentProducer {
@@ -68,7 +68,7 @@ impl IdempotentProducer {
         }
     }
 
-    fn register(&mut self, connection: &mut Connection) -> Result<(i64, i16), TestError> {
+    fn init_producer_id(&mut self, connection: &mut Connection) -> Result<(i64, i16), TestError> {
         if let Some(id) = self.id {
             return Ok(id);
         }
@@ -92,15 +92,17 @@ impl IdempotentProducer {
                 continue;
             }
             let unsent = queue.pending.iter().position(|pending| !pending.is_in_flight);
-            if unsent.is_none() && (!may_start || queue.pending.len() >= WINDOW || queue.next >= SEQUENCE_MAX) {
+            if unsent.is_none()
+                && (!may_start || queue.pending.len() >= MAX_IN_FLIGHT_PER_PARTITION || queue.next >= SEQUENCE_MAX)
+            {
                 continue;
             }
             let unsent = unsent.unwrap_or_else(|| {
                 let count = 1 + self.rng.below(self.batch_records_max);
-                let first = Value { producer: self.producer_index, counter: queue.next };
-                let producer = Producer { id, epoch, sequence: i32::try_from(queue.next).unwrap_or(i32::MAX) };
+                let first = RecordValueId { producer: self.producer_index, counter: queue.next };
+                let producer = ProducerFields { id, epoch, sequence: i32::try_from(queue.next).unwrap_or(i32::MAX) };
                 let bytes = build(first, count, queue.partition, self.max_padding_bytes, producer);
-                queue.pending.push_back(Pending {
+                queue.pending.push_back(PendingBatch {
                     first_counter: queue.next,
                     count,
                     bytes,
@@ -138,7 +140,7 @@ impl IdempotentProducer {
             if error == 0 && !queue.is_suspended {
                 let Some(done) = queue.pending.pop_front() else { return fail("a response has no pending batch") };
                 let span = Span { invoked: done.sent_at, completed };
-                let first_value = Value { producer: self.producer_index, counter: done.first_counter };
+                let first_value = RecordValueId { producer: self.producer_index, counter: done.first_counter };
                 let outcome = ProduceOutcome::Acked { base };
                 events.push(Event::Produced {
                     span,
@@ -177,7 +179,7 @@ impl Client for IdempotentProducer {
         world: &SharedState,
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
-        let id = self.register(connection)?;
+        let id = self.init_producer_id(connection)?;
         loop {
             while self.in_flight.len() < MAX_IN_FLIGHT
                 && let Some(request) = self.next_request(id, world)
@@ -201,7 +203,7 @@ impl Client for IdempotentProducer {
                 events.push(Event::Produced {
                     span: Span { invoked: pending.sent_at, completed: Tick::MAX },
                     partition: queue.partition,
-                    first_value: Value { producer: self.producer_index, counter: pending.first_counter },
+                    first_value: RecordValueId { producer: self.producer_index, counter: pending.first_counter },
                     count: pending.count,
                     acks: Acks::All,
                     outcome: ProduceOutcome::Unknown,

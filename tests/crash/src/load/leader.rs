@@ -11,7 +11,7 @@ use std::time::Duration;
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries the nodes in turn until one names a leader that accepts a connection. Fails when the gate closes.
-pub(super) fn connect(world: &SharedState, addresses: &str) -> Result<Connection, TestError> {
+pub(super) fn connect_to_leader(world: &SharedState, addresses: &str) -> Result<Connection, TestError> {
     let nodes: Vec<&str> = addresses.split(',').collect();
     while world.gate.is_open() {
         // Ignore failures: this node may be down, or may name a leader that is down. If that persists, the harness
@@ -25,8 +25,9 @@ pub(super) fn connect(world: &SharedState, addresses: &str) -> Result<Connection
 }
 
 fn connect_to_reported_leader(nodes: &[&str], bootstrap: &str) -> Result<Connection, TestError> {
-    let topics =
-        messages::topics(&Connection::open_with_timeout(bootstrap, NODE_TIMEOUT)?.call(&messages::metadata())?)?;
+    let topics = messages::parse_metadata_response(
+        &Connection::open_with_timeout(bootstrap, NODE_TIMEOUT)?.call(&messages::metadata())?,
+    )?;
     let metadata = topics.iter().find(|(name, _)| name == TOPIC).and_then(|(_, metadata)| metadata.first());
     match metadata.and_then(|metadata| nodes.get(usize::try_from(metadata.leader - 1).ok()?)) {
         Some(leader) => Connection::open_with_timeout(leader, NODE_TIMEOUT),

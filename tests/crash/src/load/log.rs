@@ -37,7 +37,7 @@ pub fn read_log(load: &mut Load, address: &str, at: NodeState) -> Result<(), Tes
             load.record_event(read);
         }
     }
-    load.record_event(topics::list(&mut connection, &world)?);
+    load.record_event(topics::list_churn_topics(&mut connection, &world)?);
     Ok(())
 }
 
@@ -66,20 +66,22 @@ fn read_partition(
 ) -> Result<Option<Event>, TestError> {
     let invoked = world.tick();
     let Some(latest) = latest_offset(connection, partition, due)? else { return Ok(None) };
-    let start = messages::listed(&connection.call(&messages::list_earliest_offsets(TOPIC, &[partition]))?)?;
+    let start = messages::parse_list_offsets_response(
+        &connection.call(&messages::list_earliest_offsets(TOPIC, &[partition]))?,
+    )?;
     let Some((_, (0, start))) = start.first().copied() else { return fail(format!("ListOffsets: {start:?}")) };
     let mut at = start;
     let mut runs: Vec<RecordRun> = Vec::new();
     loop {
         let request = messages::fetch(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
-        let mut fetched = messages::fetched(&connection.call(&request)?)?;
+        let mut fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
         ensure(fetched.len() == 1, || format!("a fetch of one partition returned {} partitions", fetched.len()))?;
         let (_, fetched) = fetched.remove(0);
         if fetched.error == STORAGE_ERROR {
             return Ok(None);
         }
         ensure(fetched.error == 0, || format!("reading at {at}: error {}", fetched.error))?;
-        let read = batch::read(&fetched.records, at, partition, world.cast.max_padding_bytes)?;
+        let read = batch::read_record_runs(&fetched.records, at, partition, world.cast.max_padding_bytes)?;
         let end = read.last().map_or(at, |run| run.offset + i64::try_from(run.count).unwrap_or(0));
         runs.extend(read);
         if at >= fetched.high_watermark || end == at {
@@ -96,7 +98,9 @@ fn read_partition(
 fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, TestError> {
     let until = now() + END_DEADLINE;
     loop {
-        let listed = messages::listed(&connection.call(&messages::list_latest_offsets(TOPIC, &[partition]))?)?;
+        let listed = messages::parse_list_offsets_response(
+            &connection.call(&messages::list_latest_offsets(TOPIC, &[partition]))?,
+        )?;
         match listed.first() {
             Some((_, (0, offset))) if *offset < due && now() < until => std::thread::yield_now(),
             Some((_, (0, offset))) => return Ok(Some(*offset)),

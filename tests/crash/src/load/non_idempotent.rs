@@ -1,12 +1,12 @@
 //! A non-idempotent producer with acks=1 or acks=0. It never retries unacknowledged batches.
 
-use super::{Cast, Client, RETRIABLE_ERRORS, SharedState, TOPIC};
+use super::{Client, LoadProfile, RETRIABLE_ERRORS, SharedState, TOPIC};
 use crate::rng::Rng;
 use crate::wire::batch::{NON_IDEMPOTENT, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::TestError;
-use history_checker::{Acks, Event, ProduceOutcome, Span, Tick, Value};
+use history_checker::{Acks, Event, ProduceOutcome, RecordValueId, Span, Tick};
 use std::collections::VecDeque;
 
 /// The maximum number of in-flight requests. With acks=0, Produce gets no response, so the producer waits for a
@@ -38,7 +38,7 @@ pub(super) struct NonIdempotentProducer {
 }
 
 impl NonIdempotentProducer {
-    pub(super) fn new(producer_index: u32, acks: i16, cast: &Cast, seed: u64) -> NonIdempotentProducer {
+    pub(super) fn new(producer_index: u32, acks: i16, cast: &LoadProfile, seed: u64) -> NonIdempotentProducer {
         NonIdempotentProducer {
             producer_index,
             acks: if acks == 0 { Acks::None } else { Acks::Leader },
@@ -60,7 +60,7 @@ impl NonIdempotentProducer {
         self.next[at] += count;
         self.records_sent += count;
         self.in_flight.push_back(InFlightProduce { partition, first_counter, count, sent_at: world.tick() });
-        let value = Value { producer: self.producer_index, counter: first_counter };
+        let value = RecordValueId { producer: self.producer_index, counter: first_counter };
         let batch = build(value, count, partition, self.max_padding_bytes, NON_IDEMPOTENT);
         if self.acks == Acks::None {
             connection.send_one_way(&messages::produce(TOPIC, 0, &[(partition, batch)]))
@@ -79,7 +79,7 @@ impl NonIdempotentProducer {
         events.push(Event::Produced {
             span: Span { invoked: flight.sent_at, completed },
             partition: flight.partition,
-            first_value: Value { producer: self.producer_index, counter: flight.first_counter },
+            first_value: RecordValueId { producer: self.producer_index, counter: flight.first_counter },
             count: flight.count,
             acks: self.acks,
             outcome,
@@ -114,7 +114,7 @@ impl NonIdempotentProducer {
     ) -> Result<(), TestError> {
         let all: Vec<i32> = (0..i32::try_from(self.next.len()).unwrap_or(0)).collect();
         let (span, body) = world.send_timed(connection, &messages::list_latest_offsets(TOPIC, &all))?;
-        for (partition, (error, offset)) in messages::listed(&body)? {
+        for (partition, (error, offset)) in messages::parse_list_offsets_response(&body)? {
             if error == 0 {
                 events.push(Event::LatestOffset { span, partition, offset });
             }

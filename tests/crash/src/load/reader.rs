@@ -1,6 +1,6 @@
 //! A consumer that continuously tails every partition and keeps its position through crashes.
 
-use super::{Cast, Client, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
+use super::{Client, LoadProfile, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC};
 use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
@@ -15,17 +15,17 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 /// The maximum number of partitions per fetch.
 const PARTITIONS_MAX: usize = 64;
 
-pub(super) struct Reader {
+pub(super) struct TailingConsumer {
     /// Per partition: the next offset, and the last high watermark.
     positions: Vec<(i64, i64)>,
     next_partition: usize,
     max_padding_bytes: u64,
 }
 
-impl Reader {
-    pub(super) fn new(cast: &Cast) -> Reader {
+impl TailingConsumer {
+    pub(super) fn new(cast: &LoadProfile) -> TailingConsumer {
         let positions = vec![(0, 0); usize::try_from(cast.partitions).unwrap_or(1)];
-        Reader { positions, next_partition: 0, max_padding_bytes: cast.max_padding_bytes }
+        TailingConsumer { positions, next_partition: 0, max_padding_bytes: cast.max_padding_bytes }
     }
 
     fn fetch(
@@ -41,7 +41,7 @@ impl Reader {
         self.next_partition = (self.next_partition + requested.len()) % self.positions.len();
         let (span, body) =
             world.send_timed(connection, &messages::fetch(TOPIC, &requested, WAIT_MS, PARTITION_BYTES_MAX))?;
-        for (partition, fetched) in messages::fetched(&body)? {
+        for (partition, fetched) in messages::parse_fetch_response(&body)? {
             // In a cluster, `OFFSET_OUT_OF_RANGE` can also mean that this node is a former leader that does not know it
             // was replaced. It may lack records that were already read from the new leader.
             let is_elsewhere = fetched.error == OFFSET_OUT_OF_RANGE || RETRIABLE_ERRORS.contains(&fetched.error);
@@ -51,7 +51,13 @@ impl Reader {
         Ok(())
     }
 
-    fn handle_fetched(&mut self, span: Span, partition: i32, fetched: &messages::Fetched, events: &mut Vec<Event>) {
+    fn handle_fetched(
+        &mut self,
+        span: Span,
+        partition: i32,
+        fetched: &messages::FetchedPartition,
+        events: &mut Vec<Event>,
+    ) {
         let rejected = |description: String| Event::Rejected { span, partition, description };
         if fetched.error == STORAGE_ERROR || RETRIABLE_ERRORS.contains(&fetched.error) {
             return;
@@ -61,7 +67,7 @@ impl Reader {
             events.push(rejected(format!("Fetch at {}: error {}", position.0, fetched.error)));
             return;
         }
-        match batch::read(&fetched.records, position.0, partition, self.max_padding_bytes) {
+        match batch::read_record_runs(&fetched.records, position.0, partition, self.max_padding_bytes) {
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
                 events.push(rejected(format!("Fetch at {}: {reason}", position.0)))
             }
@@ -80,7 +86,7 @@ impl Reader {
     }
 }
 
-impl Client for Reader {
+impl Client for TailingConsumer {
     fn run(
         &mut self,
         connection: &mut Connection,

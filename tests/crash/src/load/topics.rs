@@ -8,18 +8,18 @@ use conformance::error::TestError;
 use history_checker::{Event, Span, Tick};
 
 /// The number of topics that exist at a time.
-const LIVE_TOPICS: u64 = 6;
+const LIVE_TOPIC_COUNT: u64 = 6;
 
 /// The number of records that must be acknowledged between two topic creations. This keeps topic operations a small
 /// part of the load.
 const RECORDS_PER_TOPIC_CREATION: u64 = 2_000;
 
 #[derive(Default)]
-pub(super) struct Topics {
+pub(super) struct TopicChurnClient {
     next: u64,
 }
 
-impl Topics {
+impl TopicChurnClient {
     fn send_request(
         &self,
         (name, deleted): (String, bool),
@@ -40,9 +40,9 @@ impl Topics {
 }
 
 /// Lists the node's topics that this client created.
-pub(super) fn list(connection: &mut Connection, world: &SharedState) -> Result<Event, TestError> {
+pub(super) fn list_churn_topics(connection: &mut Connection, world: &SharedState) -> Result<Event, TestError> {
     let (span, body) = world.send_timed(connection, &messages::metadata())?;
-    let names = messages::topics(&body)?
+    let names = messages::parse_metadata_response(&body)?
         .into_iter()
         .map(|(name, _)| name)
         .filter(|name| name.starts_with(CHURN_TOPIC_PREFIX))
@@ -50,7 +50,7 @@ pub(super) fn list(connection: &mut Connection, world: &SharedState) -> Result<E
     Ok(Event::Topics { span, names })
 }
 
-impl Client for Topics {
+impl Client for TopicChurnClient {
     fn run(
         &mut self,
         connection: &mut Connection,
@@ -62,12 +62,12 @@ impl Client for Topics {
             self.next += 1;
             let create = messages::create_topic(&name, 2, 1, &[]);
             self.send_request((name, false), &create, connection, world, events)?;
-            if self.next > LIVE_TOPICS {
-                let old = format!("{CHURN_TOPIC_PREFIX}{}", self.next - 1 - LIVE_TOPICS);
+            if self.next > LIVE_TOPIC_COUNT {
+                let old = format!("{CHURN_TOPIC_PREFIX}{}", self.next - 1 - LIVE_TOPIC_COUNT);
                 let delete = messages::delete_topic(&old);
                 self.send_request((old, true), &delete, connection, world, events)?;
             }
-            events.push(list(connection, world)?);
+            events.push(list_churn_topics(connection, world)?);
             world.gate.throttle(RECORDS_PER_TOPIC_CREATION);
         }
         Ok(())

@@ -2,8 +2,8 @@
 //! disk becomes completely full. No acknowledged record is lost.
 
 use crate::Options;
-use crate::load::{Cast, Load, NodeState, STORAGE_ERROR, TOPIC, read_log};
-use crate::node::{Node, Plan};
+use crate::load::{Load, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
+use crate::node::{LaunchConfig, Node};
 use crate::volume::Volume;
 use crate::wire::batch::{NON_IDEMPOTENT, build};
 use crate::wire::connection::Connection;
@@ -11,7 +11,7 @@ use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, run};
-use history_checker::{Value, check};
+use history_checker::{RecordValueId, check_single_node_history};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -29,22 +29,22 @@ const RECORDS_PER_PHASE: u64 = 1_000;
 struct DiskFullFixture {
     load: Load,
     node: Node,
-    plan: Plan,
+    plan: LaunchConfig,
     volume: Volume,
 }
 
 impl DiskFullFixture {
     fn start(context: &ScenarioContext<'_>, reserve_mib: u64) -> Result<DiskFullFixture, TestError> {
         let volume = Volume::ext4(&context.dir, "volume", VOLUME_MIB, "")?;
-        let plan = Plan::new(&[volume.mount_point.join("data")], &context.path("node.log"))
+        let plan = LaunchConfig::new(&[volume.mount_point.join("data")], &context.path("node.log"))
             .with_config("thalweg.disk.reserve.bytes", reserve_mib * MIB);
         let node = plan.start()?;
         // Leave out the non-idempotent producers. They drop a rejected batch and send the next one, so they would send
         // rejected batches endlessly.
-        let cast = Cast { non_idempotent_producers: 0, max_padding_bytes: 4_000, ..Cast::default() };
+        let cast = LoadProfile { non_idempotent_producers: 0, max_padding_bytes: 4_000, ..LoadProfile::default() };
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
-        load.open(&node.address);
+        load.open_gate(&node.address);
         load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         Ok(DiskFullFixture { load, node, plan, volume })
     }
@@ -58,7 +58,7 @@ impl DiskFullFixture {
     }
 
     fn check_history(&self, when: &str) -> Result<(), TestError> {
-        let result = check(self.load.history());
+        let result = check_single_node_history(self.load.history());
         ensure(result.anomalies.is_empty(), || format!("{when}: {:?}", result.anomalies))
     }
 }
@@ -74,10 +74,10 @@ pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> 
         .await_line(CLIENT_DEADLINE, |line| line.contains("rejecting produce requests").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
     // No load client writes this value, so the checker would find it if it were accepted.
-    let batch = build(Value { producer: 1_000, counter: 0 }, 1, 0, 0, NON_IDEMPOTENT);
+    let batch = build(RecordValueId { producer: 1_000, counter: 0 }, 1, 0, 0, NON_IDEMPOTENT);
     let produced = messages::parse_produce_response(&connection.call(&messages::produce(TOPIC, -1, &[(0, batch)]))?)?;
     ensure(produced.iter().all(|(_, (error, _))| *error == STORAGE_ERROR), || format!("Produce: {produced:?}"))?;
-    filling.load.close()?;
+    filling.load.close_gate()?;
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites).context("reading from a full disk")?;
     check_other_apis_work(&mut connection)?;
     filling.check_history("while the disk is full")?;
@@ -86,18 +86,22 @@ pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> 
         .node
         .process
         .await_line(CLIENT_DEADLINE, |line| line.contains("disk space available again").then_some(()))?;
-    filling.load.open(&filling.node.address);
+    filling.load.open_gate(&filling.node.address);
     filling.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).context("producing after space was freed")?;
     filling.load.drain()?;
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites)?;
     filling.check_history("after space was freed")?;
     filling.node.stop()?;
-    filling.plan.verify()
+    filling.plan.verify_log_dirs()
 }
 
 /// Checks that OffsetCommit, CreateTopics, DeleteTopics and DeleteRecords still work.
 fn check_other_apis_work(connection: &mut Connection) -> Result<(), TestError> {
-    let committed = messages::committed(&connection.call(&messages::commit("full", TOPIC, &[(0, 5)]))?)?;
+    let committed = messages::parse_offset_commit_response(&connection.call(&messages::offset_commit(
+        "full",
+        TOPIC,
+        &[(0, 5)],
+    ))?)?;
     ensure(committed.iter().all(|(_, error)| *error == 0), || format!("OffsetCommit: {committed:?}"))?;
     let created = connection.call(&messages::create_topic("small", 1, 1, &[]))?;
     let created = messages::parse_topic_results(&created, true)?;
@@ -117,15 +121,15 @@ pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options)
     filling.node.process.await_exit(CLIENT_DEADLINE).context("waiting for the node to exit on a full disk")?;
     let output = filling.node.process.output_text();
     ensure(output.contains("No space left on device"), || format!("the node did not log why it exited: {output}"))?;
-    filling.load.close()?;
+    filling.load.close_gate()?;
     std::fs::remove_file(&ballast).context(ballast.display())?;
     let node = filling.plan.start()?;
     read_log(&mut filling.load, &node.address, NodeState::Start)?;
     filling.check_history("after the restart")?;
-    filling.load.open(&node.address);
+    filling.load.open_gate(&node.address);
     filling.load.drain()?;
     read_log(&mut filling.load, &node.address, NodeState::AfterWrites)?;
     filling.check_history("after the pending batches were acked")?;
     node.stop()?;
-    filling.plan.verify()
+    filling.plan.verify_log_dirs()
 }

@@ -3,24 +3,24 @@
 //! next startup must recover the failed directory. As in Kafka, the node exits if its metadata directory fails.
 
 use crate::Options;
-use crate::load::{Cast, Load, NodeState, STORAGE_ERROR, TOPIC, read_log};
-use crate::node::{Node, Plan};
+use crate::load::{Load, LoadProfile, NodeState, STORAGE_ERROR, TOPIC, read_log};
+use crate::node::{LaunchConfig, Node};
 use crate::strace;
-use crate::volume::{Memory, PowerLossMode, Volume};
+use crate::volume::{PowerLossMode, Tmpfs, Volume};
 use crate::wire::batch::{NON_IDEMPOTENT, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now};
-use history_checker::{Event, ProduceOutcome, Span, Value, check};
+use history_checker::{Event, ProduceOutcome, RecordValueId, Span, check_single_node_history};
 use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
 const RECORDS_PER_PHASE: u64 = 1_500;
 /// The sizes in MiB of a tmpfs and of the larger disk image stored on it. Writes to the image fail once the tmpfs is
 /// full.
-const OVERCOMMITTED_DISK_MIB: (u64, u64) = (48, 512);
+const TMPFS_AND_IMAGE_MIB: (u64, u64) = (48, 512);
 /// The log directory that no scenario deliberately fails.
 const HEALTHY_DIR: &str = "healthy";
 /// The thread that syncs the failing log directory.
@@ -30,7 +30,7 @@ const FAILING_DIR_SYNC_THREAD: &str = "committer-1";
 struct TwoLogDirNode {
     node: Option<Node>,
     load: Load,
-    plan: Plan,
+    plan: LaunchConfig,
     failing_dir: PathBuf,
 }
 
@@ -40,13 +40,13 @@ impl TwoLogDirNode {
         context: &ScenarioContext<'_>,
         failing: &Path,
         metadata: &Path,
-        cast: Cast,
+        cast: LoadProfile,
     ) -> Result<TwoLogDirNode, TestError> {
         let healthy = context.path(HEALTHY_DIR);
         for dir in [&healthy, &failing.to_owned()] {
             std::fs::create_dir_all(dir).context(dir.display())?;
         }
-        let plan = Plan::new(&[healthy, failing.to_owned()], &context.path("node.log"))
+        let plan = LaunchConfig::new(&[healthy, failing.to_owned()], &context.path("node.log"))
             .with_config("metadata.log.dir", metadata.display())
             // Do not write no-op records to an idle metadata log.
             .with_config("metadata.max.idle.interval.ms", 0)
@@ -79,13 +79,18 @@ impl TwoLogDirNode {
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).map_err(|err| {
             err.context(format!(
                 "{}\n    producing to the partitions other than {failed:?} after the fault",
-                node.report()
+                node.stall_report()
             ))
         })?;
         let mut connection = Connection::open(&node.address)?;
-        for partition in 0..self.load.cast().partitions {
+        for partition in 0..self.load.profile().partitions {
             let is_failed = failed.contains(&partition);
-            let fetched = messages::fetched(&connection.call(&messages::fetch(TOPIC, &[(partition, 0)], 0, 4096))?)?;
+            let fetched = messages::parse_fetch_response(&connection.call(&messages::fetch(
+                TOPIC,
+                &[(partition, 0)],
+                0,
+                4096,
+            ))?)?;
             let error = fetched.first().map_or(-1, |(_, fetched)| fetched.error);
             let due = if is_failed { STORAGE_ERROR } else { 0 };
             ensure(error == due, || {
@@ -93,7 +98,7 @@ impl TwoLogDirNode {
             })?;
             if is_failed {
                 // No load client writes this value, so the checker would find it if it were accepted.
-                let batch = build(Value { producer: 1_000, counter: 0 }, 1, partition, 0, NON_IDEMPOTENT);
+                let batch = build(RecordValueId { producer: 1_000, counter: 0 }, 1, partition, 0, NON_IDEMPOTENT);
                 let body = connection.call(&messages::produce(TOPIC, -1, &[(partition, batch)]))?;
                 let produced = messages::parse_produce_response(&body)?;
                 let error = produced.first().map_or(-1, |(_, (error, _))| *error);
@@ -113,9 +118,9 @@ impl TwoLogDirNode {
         error: &str,
         trace: &Path,
     ) -> Result<ChildProcess, TestError> {
-        self.load.open(&self.node()?.address);
+        self.load.open_gate(&self.node()?.address);
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
-        let threads = strace::threads(self.node()?.process.pid(), thread)?;
+        let threads = strace::find_thread_ids(self.node()?.process.pid(), thread)?;
         let Some(victim) = threads.last() else { return fail(format!("no thread is named {thread}")) };
         strace::inject_syscall_error(*victim, call, error, 10, trace)
     }
@@ -127,7 +132,7 @@ impl TwoLogDirNode {
         for partition in failed {
             loop {
                 let request = messages::fetch(TOPIC, &[(*partition, 0)], 0, 4096);
-                let fetched = messages::fetched(&connection.call(&request)?)?;
+                let fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
                 if fetched.first().is_some_and(|(_, fetched)| fetched.error == STORAGE_ERROR) {
                     break;
                 }
@@ -141,7 +146,7 @@ impl TwoLogDirNode {
 
     fn kill(&mut self) -> Result<(), TestError> {
         self.node.take().map_or(Ok(()), Node::kill)?;
-        self.load.close()
+        self.load.close_gate()
     }
 
     /// Restarts the node and checks that no records were lost, both right away and after the pending batches have been
@@ -150,12 +155,12 @@ impl TwoLogDirNode {
         let node = self.plan.start()?;
         read_log(&mut self.load, &node.address, NodeState::Start)?;
         self.check_history(failed, "after the restart")?;
-        self.load.open(&node.address);
+        self.load.open_gate(&node.address);
         self.load.drain()?;
         read_log(&mut self.load, &node.address, NodeState::AfterWrites)?;
         self.check_history(failed, "after the pending batches were acked")?;
         node.stop()?;
-        self.plan.verify()
+        self.plan.verify_log_dirs()
     }
 
     fn check_history(&self, failed: &[i32], when: &str) -> Result<(), TestError> {
@@ -167,23 +172,31 @@ impl TwoLogDirNode {
 }
 
 fn check_history(history: &[Event], when: &str) -> Result<(), TestError> {
-    let result = check(history);
+    let result = check_single_node_history(history);
     ensure(result.anomalies.is_empty(), || {
         let all: Vec<String> = result.anomalies.iter().map(ToString::to_string).collect();
         format!("{when}: {}", all.join("\n    "))
     })
 }
 
-fn cast() -> Cast {
+fn load_profile() -> LoadProfile {
     // No groups or extra topics, because the test cannot control which directory their partitions are in.
-    Cast { idempotent: 2, non_idempotent_producers: 1, consumers: 1, groups: 0, topics: false, ..Cast::default() }
+    LoadProfile {
+        idempotent: 2,
+        non_idempotent_producers: 1,
+        consumer_count: 1,
+        groups: 0,
+        topics: false,
+        ..LoadProfile::default()
+    }
 }
 
 /// One log directory's disk loses power while the node is running, so every further access fails.
 pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let volume = Volume::ext4(&context.dir, "volume", 256, "")?;
-    let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), cast())?;
-    pair.load.open(&pair.node()?.address);
+    let mut pair =
+        TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), load_profile())?;
+    pair.load.open_gate(&pair.node()?.address);
     pair.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     ensure(failed.len() == 2, || format!("expected two partitions in the failing log dir, got {failed:?}"))?;
@@ -211,16 +224,16 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
     context: &ScenarioContext<'_>,
     _options: &Options,
 ) -> Result<(), TestError> {
-    let memory = Memory::new(&context.dir, "memory", OVERCOMMITTED_DISK_MIB.0)?;
+    let memory = Tmpfs::new(&context.dir, "memory", TMPFS_AND_IMAGE_MIB.0)?;
     let image = memory.mount_point.join("volume.img");
-    let volume = Volume::from_image(image, &context.dir, "volume", OVERCOMMITTED_DISK_MIB.1, "")?;
-    let large = Cast { max_padding_bytes: 16_000, ..cast() };
+    let volume = Volume::from_image(image, &context.dir, "volume", TMPFS_AND_IMAGE_MIB.1, "")?;
+    let large = LoadProfile { max_padding_bytes: 16_000, ..load_profile() };
     let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), large)?;
-    pair.load.open(&pair.node()?.address);
+    pair.load.open_gate(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     pair.await_failure(&failed)?;
-    memory.resize(OVERCOMMITTED_DISK_MIB.1 * 2)?;
+    memory.resize(TMPFS_AND_IMAGE_MIB.1 * 2)?;
     let failed_at = pair.load.shared.tick();
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
@@ -283,7 +296,7 @@ fn check_injected_failure(
     // An event loop writes to both log directories, so the injected error may hit either one. Keep the metadata log in
     // a third directory, because the node exits if its metadata directory fails.
     let metadata = context.path("metadata");
-    let mut pair = TwoLogDirNode::start(context, &failing, &metadata, Cast { partitions, ..cast() })?;
+    let mut pair = TwoLogDirNode::start(context, &failing, &metadata, LoadProfile { partitions, ..load_profile() })?;
     let trace = context.path(&format!("{thread}-{call}-{error}.strace"));
     let tracer = pair.inject_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
@@ -313,7 +326,7 @@ fn check_injected_failure(
 /// If a partition's sync fails in the directory that also holds the metadata log, the node exits and reports why.
 pub(super) fn metadata_dir_failure_exits(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let failing = context.path("failing");
-    let mut pair = TwoLogDirNode::start(context, &failing, &failing, cast())?;
+    let mut pair = TwoLogDirNode::start(context, &failing, &failing, load_profile())?;
     let tracer = pair.inject_under_load(FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", &context.path("sync.strace"))?;
     let running = &pair.node()?.process;
     running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;

@@ -8,7 +8,7 @@
 //! read or partially visible transaction.
 
 use crate::Options;
-use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES, Reader};
+use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES, ReadCommittedConsumer};
 use crate::rng::Rng;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -25,12 +25,12 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The default number of kills.
-const DEFAULT_KILLS: u32 = 3;
+const DEFAULT_KILL_COUNT: u32 = 3;
 /// The number of records sent per kill: a few dozen transactions.
 const RECORDS_PER_KILL: u64 = 300;
-const PARTITIONS: i32 = 3;
+const PARTITION_COUNT: i32 = 3;
 /// The application's group ID and transactional ID.
-const APPLICATION: &str = "mover";
+const APPLICATION_ID: &str = "mover";
 /// The number of consecutive times that the application may exit without writing anything. It exits when its client
 /// reports a possibly fatal error, and is restarted like a service.
 const MAX_EXITS_WITHOUT_PROGRESS: u32 = 10;
@@ -60,11 +60,11 @@ const NETWORK_FAULTS: [NodeFault; 5] = [
 const NETWORK_FAULT_VICTIMS: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
 /// The default number of network partitions and pauses per run. It is low because a client may take a minute to time
 /// out on an unresponsive node.
-const DEFAULT_NETWORK_FAULTS: u32 = 1;
+const DEFAULT_NETWORK_FAULT_COUNT: u32 = 1;
 
 /// Checks exactly-once processing (I13) while processes are killed.
 pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    let kills = options.kills.unwrap_or(DEFAULT_KILLS);
+    let kills = options.kill_count.unwrap_or(DEFAULT_KILL_COUNT);
     let faults: Vec<(Victim, NodeFault)> =
         VICTIMS.into_iter().cycle().take(kills as usize).map(|victim| (victim, NodeFault::Kill)).collect();
     run_and_check(context, &faults, NodeIsolation::Process, options.seed)
@@ -72,7 +72,7 @@ pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -
 
 /// Checks exactly-once processing (I13) under network partitions and pauses.
 pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    let count = options.kills.unwrap_or(DEFAULT_NETWORK_FAULTS);
+    let count = options.kill_count.unwrap_or(DEFAULT_NETWORK_FAULT_COUNT);
     let faults: Vec<(Victim, NodeFault)> = NETWORK_FAULT_VICTIMS
         .into_iter()
         .cycle()
@@ -88,7 +88,7 @@ pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Opt
         .into_iter()
         .cycle()
         .zip(POWER_LOSSES.into_iter().cycle())
-        .take(options.kills.unwrap_or(DEFAULT_KILLS) as usize)
+        .take(options.kill_count.unwrap_or(DEFAULT_KILL_COUNT) as usize)
         .collect();
     run_and_check(context, &faults, NodeIsolation::Volume, options.seed)
 }
@@ -108,7 +108,7 @@ fn run_and_check(
 
 fn expect_anomaly(history: &TransactionHistory, kind: AnomalyKind) -> Result<(), TestError> {
     let result = check_transactions(history);
-    ensure(result.has(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
+    ensure(result.has_anomaly(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
 }
 
 /// Negative control: if the application commits its offsets outside its transactions, the checker must find duplicates.
@@ -157,7 +157,7 @@ fn run_with_faults(
     let mut play = ExactlyOnceRun::start(context, offsets, isolation)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, fault) in faults {
-        let node = play.find(*victim).context(format!("{victim:?}"))?;
+        let node = play.find_victim_node(*victim).context(format!("{victim:?}"))?;
         play.run_subcommand(&["fill", &sent.to_string(), &(sent + RECORDS_PER_KILL).to_string()])?;
         play.await_written(sent + 1 + rng.below(RECORDS_PER_KILL - 1))?;
         let injected_at = now();
@@ -170,8 +170,8 @@ fn run_with_faults(
         sent += RECORDS_PER_KILL;
     }
     play.cluster.recover_all()?;
-    let history = play.end(sent, ignores_aborts)?;
-    let partitions = (0..PARTITIONS).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
+    let history = play.finish_and_read_history(sent, ignores_aborts)?;
+    let partitions = (0..PARTITION_COUNT).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
     let equal: usize =
         partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
     let stats = format!(
@@ -201,8 +201,8 @@ struct ExactlyOnceRun<'a> {
     /// only the exits since it last wrote a record.
     exit_count: u32,
     exits_since_last_write: u32,
-    output_readers: Vec<Reader>,
-    accounts_reader: Reader,
+    output_readers: Vec<ReadCommittedConsumer>,
+    accounts_reader: ReadCommittedConsumer,
     /// The amount that has been debited from one account but not yet credited to another, in the account changes read
     /// so far.
     missing_amount: i64,
@@ -227,7 +227,7 @@ impl<'a> ExactlyOnceRun<'a> {
             exit_count: 0,
             exits_since_last_write: 0,
             output_readers: partition_readers("out"),
-            accounts_reader: Reader::new("accounts", 0),
+            accounts_reader: ReadCommittedConsumer::new("accounts", 0),
             missing_amount: 0,
             counted: 0,
             balance_checks: 0,
@@ -238,7 +238,7 @@ impl<'a> ExactlyOnceRun<'a> {
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
-        command.arg(self.cluster.bootstrap()).args(words);
+        command.arg(self.cluster.bootstrap_servers()).args(words);
         command
     }
 
@@ -296,12 +296,12 @@ impl<'a> ExactlyOnceRun<'a> {
 
     /// Returns the ID of the node to inject the next fault into, or `None` if the victim is the application. A failed
     /// node stays down until another node is targeted, so that the application is also killed while a node is down.
-    fn find(&mut self, victim: Victim) -> Result<Option<i32>, TestError> {
+    fn find_victim_node(&mut self, victim: Victim) -> Result<Option<i32>, TestError> {
         let coordinator = match victim {
             Victim::Application => return Ok(None),
             Victim::Leader => None,
-            Victim::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION)),
-            Victim::GroupCoordinator => Some(messages::find_coordinator(APPLICATION)),
+            Victim::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION_ID)),
+            Victim::GroupCoordinator => Some(messages::find_coordinator(APPLICATION_ID)),
         };
         self.cluster.recover_all()?;
         match coordinator {
@@ -313,19 +313,20 @@ impl<'a> ExactlyOnceRun<'a> {
     /// Injects a fault into a node, or kills the application.
     fn inject_fault(&mut self, node: Option<i32>, fault: NodeFault) -> Result<(), TestError> {
         let Some(node) = node else { return self.application.take().map_or(Ok(()), ChildProcess::kill) };
-        self.output_readers.iter_mut().chain([&mut self.accounts_reader]).for_each(Reader::disconnect);
+        self.output_readers.iter_mut().chain([&mut self.accounts_reader]).for_each(ReadCommittedConsumer::disconnect);
         self.cluster.inject_fault(node, fault)
     }
 
     /// Stops the application, rereads everything, and returns the history.
-    fn end(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, TestError> {
+    fn finish_and_read_history(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, TestError> {
         if let Some(application) = self.application.take() {
             let status = application.terminate(CLIENT_DEADLINE)?;
             ensure(status.success(), || format!("the application exited with {status} after SIGTERM"))?;
         }
         let log = std::fs::read_to_string(self.ctx.path("transactions"))
             .context("reading the application's transaction log")?;
-        let mut history = TransactionHistory { transactions: transactions(&log), ..TransactionHistory::default() };
+        let mut history =
+            TransactionHistory { transactions: parse_transaction_log(&log), ..TransactionHistory::default() };
         for (partition, mut input) in partition_readers("in").into_iter().enumerate() {
             input.read_all(&self.cluster, 0)?;
             history.inputs.insert(format!("out-{partition}"), input.values);
@@ -334,7 +335,7 @@ impl<'a> ExactlyOnceRun<'a> {
         ensure(count as u64 == sent, || format!("the input has {count} records, but {sent} were sent"))?;
         let outputs = (0..).zip(&self.output_readers).map(|(partition, seen)| ("out", partition, seen));
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts_reader)]) {
-            let mut reader = Reader::new(topic, partition);
+            let mut reader = ReadCommittedConsumer::new(topic, partition);
             reader.ignores_aborts = ignores_aborts;
             // Each input record causes two account changes.
             reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
@@ -350,7 +351,7 @@ impl<'a> ExactlyOnceRun<'a> {
 }
 
 /// Parses the application's log: `ID RECORDS` when a transaction begins, `ID OUTCOME` when it has ended.
-fn transactions(log: &str) -> BTreeMap<String, Transaction> {
+fn parse_transaction_log(log: &str) -> BTreeMap<String, Transaction> {
     let mut all = BTreeMap::new();
     for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
         let transaction = Transaction { records: word.parse().unwrap_or(0), outcome: ObservedTxnOutcome::Unknown };
@@ -363,8 +364,8 @@ fn transactions(log: &str) -> BTreeMap<String, Transaction> {
     all
 }
 
-fn partition_readers(topic: &'static str) -> Vec<Reader> {
-    (0..PARTITIONS).map(|partition| Reader::new(topic, partition)).collect()
+fn partition_readers(topic: &'static str) -> Vec<ReadCommittedConsumer> {
+    (0..PARTITION_COUNT).map(|partition| ReadCommittedConsumer::new(topic, partition)).collect()
 }
 
 /// Returns the amount of money missing after these changes, each of the form `ACCOUNT AMOUNT`.

@@ -2,8 +2,8 @@
 //! exactly once.
 
 use crate::Options;
-use crate::cluster::{Cluster, NodeFault, NodeIsolation, Reader};
-use crate::node::{Node, Plan};
+use crate::cluster::{Cluster, NodeFault, NodeIsolation, ReadCommittedConsumer};
+use crate::node::{LaunchConfig, Node};
 use crate::rng::Rng;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -16,19 +16,19 @@ use std::net::TcpStream;
 use std::process::Command;
 
 /// The default number of kills.
-const DEFAULT_KILLS: u32 = 2;
-/// The number of sale records produced before each kill. They are spread over [`SHOPS`] shops.
+const DEFAULT_KILL_COUNT: u32 = 2;
+/// The number of sale records produced before each kill. They are spread over [`SHOP_COUNT`] shops.
 const SALES_PER_KILL: u64 = 20_000;
-const SHOPS: u64 = 7;
+const SHOP_COUNT: u64 = 7;
 /// The number of records per leader change.
-const RECORDS_PER_LEADER_CHANGE: u64 = 2_000 * SHOPS;
+const RECORDS_PER_LEADER_CHANGE: u64 = 2_000 * SHOP_COUNT;
 
 pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    let (mut rng, port) = (Rng::new(options.seed), context.port());
-    let plan = Plan::new(&[context.path("data")], &context.path("node.log")).with_sql_port(port);
+    let (mut rng, port) = (Rng::new(options.seed), context.reserve_port());
+    let plan = LaunchConfig::new(&[context.path("data")], &context.path("node.log")).with_sql_port(port);
     write_sales(context, SALES_PER_KILL)?;
     let sell = |node: &Node| {
-        let mut command = Command::new(external_tools::thalweg()?);
+        let mut command = Command::new(external_tools::thalweg_binary()?);
         run(command.args(["produce", "-b", &node.address, "sales"]).arg(context.path("sales")), CLIENT_DEADLINE)
     };
     let mut node = plan.start()?;
@@ -44,7 +44,7 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
             &format!("CREATE TABLE sold_{query} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"),
         )?;
     }
-    let kills = options.kills.unwrap_or(DEFAULT_KILLS);
+    let kills = options.kill_count.unwrap_or(DEFAULT_KILL_COUNT);
     for kill in 0..u64::from(kills) {
         sell(&node)?;
         // Kill at a random point of the processing.
@@ -71,7 +71,7 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
 pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
     let mut cluster = Cluster::start_with(context, NodeIsolation::Process, None, |plan| {
-        let port = context.port();
+        let port = context.reserve_port();
         ports.borrow_mut().push(port);
         plan.with_args(&["--sql", &format!("127.0.0.1:{port}")])
     })?;
@@ -79,11 +79,12 @@ pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, optio
         CREATE TABLE sold WITH (kafka_topic='sold', value_format='DELIMITED') AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;";
     send_statement(ports.borrow()[0], "/ksql", statements)?;
     write_sales(context, RECORDS_PER_LEADER_CHANGE)?;
-    let mut results: Vec<Reader> = (0..3).map(|partition| Reader::new("sold", partition)).collect();
-    let changes = options.kills.unwrap_or(DEFAULT_KILLS);
+    let mut results: Vec<ReadCommittedConsumer> =
+        (0..3).map(|partition| ReadCommittedConsumer::new("sold", partition)).collect();
+    let changes = options.kill_count.unwrap_or(DEFAULT_KILL_COUNT);
     for (change, sent) in (0..changes).zip((RECORDS_PER_LEADER_CHANGE..).step_by(RECORDS_PER_LEADER_CHANGE as usize)) {
-        let mut command = Command::new(external_tools::thalweg()?);
-        command.args(["produce", "-b", &cluster.bootstrap(), "sales"]).arg(context.path("sales"));
+        let mut command = Command::new(external_tools::thalweg_binary()?);
+        command.args(["produce", "-b", &cluster.bootstrap_servers(), "sales"]).arg(context.path("sales"));
         let producer = ChildProcess::start(&mut command, &context.path("producer.log"))?;
         await_count(&cluster, &mut results, sent - RECORDS_PER_LEADER_CHANGE + rng.below(2), sent)?;
         let (leader, fault) = (
@@ -91,7 +92,7 @@ pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, optio
             [NodeFault::Terminate, NodeFault::Kill][change as usize % 2],
         );
         cluster.inject_fault(leader, fault)?;
-        results.iter_mut().for_each(Reader::disconnect);
+        results.iter_mut().for_each(ReadCommittedConsumer::disconnect);
         if change == 0 {
             await_count(&cluster, &mut results, sent, sent).context(format!("while node {leader} is down"))?;
         }
@@ -101,12 +102,12 @@ pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, optio
             .context(format!("change {change}: {fault:?} of node {leader}"))?;
     }
     let stored = (0..3).map(|partition| {
-        let mut input = Reader::new("sales", partition);
+        let mut input = ReadCommittedConsumer::new("sales", partition);
         input.read_all(&cluster, 0).map(|()| input.values.len() as u64)
     });
     let (stored, counts) = (stored.sum::<Result<u64, TestError>>()?, latest_counts(&cluster, &mut results)?);
     let is_exact = stored == u64::from(changes) * RECORDS_PER_LEADER_CHANGE
-        && counts.values().all(|count| *count == stored / SHOPS);
+        && counts.values().all(|count| *count == stored / SHOP_COUNT);
     ensure(is_exact, || format!("{stored} sales are counted as {counts:?}"))?;
     context
         .report_measurement(&format!("{changes} leader changes, {stored} sales counted once; seed {}", options.seed));
@@ -114,7 +115,12 @@ pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, optio
 }
 
 /// Waits until at least `expected` sales are counted. Fails if more than `sent` are.
-fn await_count(cluster: &Cluster<'_>, results: &mut [Reader], expected: u64, sent: u64) -> Result<(), TestError> {
+fn await_count(
+    cluster: &Cluster<'_>,
+    results: &mut [ReadCommittedConsumer],
+    expected: u64,
+    sent: u64,
+) -> Result<(), TestError> {
     let total = std::cell::Cell::new(0);
     poll_until(
         CLIENT_DEADLINE,
@@ -128,14 +134,17 @@ fn await_count(cluster: &Cluster<'_>, results: &mut [Reader], expected: u64, sen
 }
 
 /// Reads new results, and returns the latest committed count of each shop.
-fn latest_counts(cluster: &Cluster<'_>, results: &mut [Reader]) -> Result<BTreeMap<String, u64>, TestError> {
+fn latest_counts(
+    cluster: &Cluster<'_>,
+    results: &mut [ReadCommittedConsumer],
+) -> Result<BTreeMap<String, u64>, TestError> {
     results.iter_mut().try_for_each(|reader| reader.read(cluster).map(drop))?;
     let rows = results.iter().flat_map(|reader| reader.keys.iter().zip(&reader.values));
     Ok(rows.map(|(shop, count)| (shop.clone(), count.parse().unwrap_or(u64::from(u32::MAX)))).collect())
 }
 
 fn write_sales(context: &ScenarioContext<'_>, count: u64) -> Result<(), TestError> {
-    let sales: String = (0..count).map(|sale| format!("{{\"SHOP\":\"{}\"}}\n", sale % SHOPS)).collect();
+    let sales: String = (0..count).map(|sale| format!("{{\"SHOP\":\"{}\"}}\n", sale % SHOP_COUNT)).collect();
     std::fs::write(context.path("sales"), sales).context("writing sales")
 }
 

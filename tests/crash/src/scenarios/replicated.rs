@@ -6,7 +6,7 @@
 
 use crate::Options;
 use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES};
-use crate::load::{Cast, Load, NodeState, TOPIC, read_log};
+use crate::load::{Load, LoadProfile, NodeState, TOPIC, read_log};
 use crate::rng::Rng;
 use crate::volume::PowerLossMode::JournalLost;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -20,7 +20,7 @@ use std::cell::RefCell;
 const FAULTS_PER_CLUSTER: usize = 6;
 /// How many records must be acknowledged before the test continues: a fixed minimum, and the maximum of a random number
 /// that is added to it.
-const RECORDS: (u64, u64) = (200, 2_000);
+const ACKED_RECORDS_MIN_AND_JITTER: (u64, u64) = (200, 2_000);
 const NETWORK_FAULTS: [NodeFault; 4] = [
     NodeFault::Isolate(PartitionDirection::Both),
     NodeFault::Isolate(PartitionDirection::Inbound),
@@ -84,7 +84,7 @@ fn run_fault_series(
     default_count: u32,
 ) -> Result<(), TestError> {
     let faults: Vec<NodeFault> =
-        faults.iter().copied().cycle().take(options.kills.unwrap_or(default_count) as usize).collect();
+        faults.iter().copied().cycle().take(options.kill_count.unwrap_or(default_count) as usize).collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
     for (number, faults) in (0..).zip(faults.chunks(FAULTS_PER_CLUSTER)) {
         let older = options.older_binary.as_deref().filter(|_| faults.contains(&NodeFault::Terminate));
@@ -107,14 +107,14 @@ struct ClusterRun<'a> {
 
 impl<'a> ClusterRun<'a> {
     fn start_load(cluster: Cluster<'a>, durability: &str, seed: u64) -> Result<ClusterRun<'a>, TestError> {
-        let cast = Cast {
+        let cast = LoadProfile {
             partitions: 1,
             replicas: 3,
             non_idempotent_producers: 0,
             groups: 0,
             topics: false,
             partitions_per_request: 1,
-            ..Cast::default()
+            ..LoadProfile::default()
         };
         let load = Load::start(cast, seed)?;
         load.create_topic(&cluster.address(1), &[("retention.ms", "-1"), ("durability", durability)])?;
@@ -134,7 +134,7 @@ impl<'a> ClusterRun<'a> {
             let outcome = self.inject_fault(node, *fault).and_then(|result| ensure_no_anomalies(&result));
             outcome.context(format!("{fault:?} of node {node}"))?;
         }
-        self.load.open(&self.cluster.bootstrap());
+        self.load.open_gate(&self.cluster.bootstrap_servers());
         self.load.drain()?;
         let result = self.read_and_check()?;
         ensure_no_anomalies(&result)?;
@@ -143,7 +143,7 @@ impl<'a> ClusterRun<'a> {
     }
 
     fn inject_fault(&mut self, node: i32, fault: NodeFault) -> Result<CheckReport, TestError> {
-        self.load.open(&self.cluster.bootstrap());
+        self.load.open_gate(&self.cluster.bootstrap_servers());
         self.await_acks()?;
         self.cluster.inject_fault(node, fault)?;
         if !matches!(fault, NodeFault::ClusterPowerLoss(_)) {
@@ -151,13 +151,16 @@ impl<'a> ClusterRun<'a> {
             self.cluster.recover_all()?;
             self.await_acks().context("after the node has recovered")?;
         }
-        self.load.close()?;
+        self.load.close_gate()?;
         self.cluster.recover_all()?;
         self.read_and_check()
     }
 
     fn await_acks(&mut self) -> Result<(), TestError> {
-        self.load.await_acks(RECORDS.0 + self.rng.below(RECORDS.1), CLIENT_DEADLINE)
+        self.load.await_acks(
+            ACKED_RECORDS_MIN_AND_JITTER.0 + self.rng.below(ACKED_RECORDS_MIN_AND_JITTER.1),
+            CLIENT_DEADLINE,
+        )
     }
 
     /// Reads the whole log while the load is idle, and checks the history so far.

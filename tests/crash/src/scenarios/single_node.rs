@@ -2,13 +2,13 @@
 
 use crate::Options;
 use crate::fault_series::{FaultKind, FaultSeries, FaultStats};
-use crate::load::Cast;
+use crate::load::LoadProfile;
 use crate::native;
 use conformance::error::{TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 
 /// The default number of kills.
-const DEFAULT_KILLS: u32 = 12;
+const DEFAULT_KILL_COUNT: u32 = 12;
 /// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
 const NO_SYNC_POWER_LOSSES: u32 = 6;
 /// The number of attempts for the negative control with no-op syncs. An attempt can fail early, because lost metadata
@@ -21,12 +21,13 @@ fn run_fault_series(
     kind: FaultKind,
     fault_count: u32,
 ) -> Result<FaultStats, TestError> {
-    let cast = Cast {
+    let cast = LoadProfile {
         partitions: options.partitions,
         partitions_per_request: options.partitions_per_request(),
-        ..Cast::default()
+        ..LoadProfile::default()
     };
-    let storm = FaultSeries { dir: &context.dir, kind, fault_count, seed: options.seed, cast, wrapper: Vec::new() };
+    let storm =
+        FaultSeries { dir: &context.dir, kind, fault_count, seed: options.seed, cast, wrapper_command: Vec::new() };
     let stats = storm.run()?;
     context.report_measurement(&format!("{}; seed {}", stats.summary(), options.seed));
     Ok(stats)
@@ -40,30 +41,35 @@ fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
 /// or without partial write-back.
 pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     native::power_loss_binary()?;
-    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_losses)?)
+    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_loss_count)?)
 }
 
 /// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
 pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::Kills, options.kills.unwrap_or(DEFAULT_KILLS))?)
+    ensure_no_anomalies(&run_fault_series(
+        context,
+        options,
+        FaultKind::Kills,
+        options.kill_count.unwrap_or(DEFAULT_KILL_COUNT),
+    )?)
 }
 
 /// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
 /// power losses have no effect.
 pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     native::power_loss_binary()?;
-    let wrapper = vec![native::no_sync_wrapper()?];
-    let cast = Cast { topics: false, groups: 0, ..Cast::default() };
+    let wrapper_command = vec![native::no_sync_wrapper()?];
+    let cast = LoadProfile { topics: false, groups: 0, ..LoadProfile::default() };
     let mut summaries = Vec::new();
     for seed in (0..NO_SYNC_ATTEMPTS).map(|n| options.seed + n) {
-        let wrapper = wrapper.clone();
+        let wrapper_command = wrapper_command.clone();
         let storm = FaultSeries {
             dir: &context.dir,
             kind: FaultKind::PowerLosses,
             fault_count: NO_SYNC_POWER_LOSSES,
             seed,
             cast,
-            wrapper,
+            wrapper_command,
         };
         match storm.run() {
             Ok(stats) if stats.lost_records > 0 => {

@@ -4,17 +4,17 @@
 
 use crate::Options;
 use crate::load::TOPIC;
-use crate::node::Plan;
+use crate::node::LaunchConfig;
 use crate::session::{ProduceResult, Session};
 use crate::wire::batch::{base_offset, split_batches, write_crc};
 use crate::wire::connection::Connection;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
-use history_checker::{AnomalyKind, check};
+use history_checker::{AnomalyKind, check_single_node_history};
 use std::path::Path;
 
 /// The number of batches in the edited log.
-const BATCHES: u64 = 6;
+const BATCH_COUNT: u64 = 6;
 /// The position of the producer ID in a batch.
 const PRODUCER_ID_POS: usize = 43;
 
@@ -78,15 +78,15 @@ pub(super) fn tampering_is_detected(context: &ScenarioContext<'_>, _options: &Op
 fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
     let data = dir.join("data");
     std::fs::create_dir_all(dir).context(dir.display())?;
-    let plan = Plan::new(std::slice::from_ref(&data), &dir.join("node.log"));
+    let plan = LaunchConfig::new(std::slice::from_ref(&data), &dir.join("node.log"));
     let node = plan.start()?;
     let mut session = Session::start(&node, 1, &[])?;
-    let last = session.produce_batches(&node, 0, BATCHES)?;
+    let last = session.produce_batches(&node, 0, BATCH_COUNT)?;
     node.kill()?;
     let log = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
     let bytes = std::fs::read(&log).context(log.display())?;
     let mut batches: Vec<Vec<u8>> = split_batches(&bytes).into_iter().map(<[u8]>::to_vec).collect();
-    ensure(batches.len() as u64 == BATCHES, || format!("{} batches in the log", batches.len()))?;
+    ensure(batches.len() as u64 == BATCH_COUNT, || format!("{} batches in the log", batches.len()))?;
     (tampering.change)(&mut batches);
     std::fs::write(&log, batches.concat()).context(log.display())?;
     let node = plan.start()?;
@@ -97,9 +97,9 @@ fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
         })?;
     }
     session.read_logs(&node)?;
-    let result = check(session.load.history());
+    let result = check_single_node_history(session.load.history());
     for kind in tampering.expected_anomalies {
-        ensure(result.has(*kind), || format!("expected {kind:?}, but found {:?}", result.anomalies))?;
+        ensure(result.has_anomaly(*kind), || format!("expected {kind:?}, but found {:?}", result.anomalies))?;
     }
     if tampering.expected_anomalies.is_empty() && !result.anomalies.is_empty() {
         return fail(format!("anomalies in an unmodified log: {:?}", result.anomalies));
@@ -120,13 +120,13 @@ fn set_base_offset(batch: &mut [u8], offset: i64) {
     batch[..8].copy_from_slice(&offset.to_be_bytes());
 }
 
-fn records(batch: &[u8]) -> i64 {
+fn record_count(batch: &[u8]) -> i64 {
     i64::from(u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]))
 }
 
 fn duplicate_last(batches: &mut Vec<Vec<u8>>) {
     let Some(mut last) = batches.last().cloned() else { return };
-    let end = base_offset(&last) + records(&last);
+    let end = base_offset(&last) + record_count(&last);
     set_base_offset(&mut last, end);
     batches.push(last);
 }
@@ -136,7 +136,7 @@ fn swap_batches(batches: &mut [Vec<u8>]) {
     let mut offset = 0;
     for batch in batches {
         set_base_offset(batch, offset);
-        offset += records(batch);
+        offset += record_count(batch);
     }
 }
 

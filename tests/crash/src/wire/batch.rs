@@ -5,7 +5,7 @@
 //! corrupted.
 
 use conformance::error::{TestError, ensure, fail};
-use history_checker::{RecordRun, UNKNOWN_PRODUCER, Value};
+use history_checker::{RecordRun, RecordValueId, UNKNOWN_PRODUCER};
 
 /// The size of the batch header in bytes.
 pub const BATCH_HEADER_BYTES: usize = 61;
@@ -17,7 +17,7 @@ const VALUE_ID_BYTES: usize = 16;
 
 /// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
-pub struct Producer {
+pub struct ProducerFields {
     /// The producer ID, or -1 for none.
     pub id: i64,
     /// The producer epoch, or -1 for none.
@@ -27,11 +27,11 @@ pub struct Producer {
 }
 
 /// A producer without idempotence.
-pub const NON_IDEMPOTENT: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
+pub const NON_IDEMPOTENT: ProducerFields = ProducerFields { id: -1, epoch: -1, sequence: -1 };
 
 /// Encodes a record value: its producer, partition and counter, followed by up to `extra_max` padding bytes derived
 /// from them.
-pub fn value_bytes(value: Value, partition: i32, extra_max: u64) -> Vec<u8> {
+pub fn value_bytes(value: RecordValueId, partition: i32, extra_max: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(VALUE_ID_BYTES + 8);
     bytes.extend_from_slice(&value.producer.to_be_bytes());
     bytes.extend_from_slice(&partition.to_be_bytes());
@@ -53,19 +53,19 @@ fn splitmix64(mut x: u64) -> u64 {
 }
 
 /// Decodes a value. The producer is `UNKNOWN_PRODUCER` if the bytes are corrupt or not from this harness.
-fn name(bytes: &[u8], partition: i32, extra_max: u64) -> Value {
-    let foreign = Value { producer: UNKNOWN_PRODUCER, counter: 0 };
+fn decode_value(bytes: &[u8], partition: i32, extra_max: u64) -> RecordValueId {
+    let foreign = RecordValueId { producer: UNKNOWN_PRODUCER, counter: 0 };
     let Some(head) = bytes.get(..VALUE_ID_BYTES) else { return foreign };
     let word = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    let value = Value { producer: word(0), counter: u64::from(word(8)) << 32 | u64::from(word(12)) };
+    let value = RecordValueId { producer: word(0), counter: u64::from(word(8)) << 32 | u64::from(word(12)) };
     if value_bytes(value, partition, extra_max) == bytes { value } else { foreign }
 }
 
 /// Builds a batch of `count` records, starting with the value `first`.
-pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer: Producer) -> Vec<u8> {
+pub fn build(first: RecordValueId, count: u64, partition: i32, extra_max: u64, producer: ProducerFields) -> Vec<u8> {
     let mut records = Vec::new();
     for n in 0..count {
-        let value = Value { counter: first.counter + n, ..first };
+        let value = RecordValueId { counter: first.counter + n, ..first };
         let value = value_bytes(value, partition, extra_max);
         let mut body = vec![0];
         put_varint(&mut body, 0);
@@ -126,11 +126,11 @@ pub fn base_offset(batch: &[u8]) -> i64 {
 
 /// Reads the records at or after offset `from` in all complete batches, and merges consecutive records from one
 /// producer into a [`RecordRun`]. Fails on an invalid CRC.
-pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
+pub fn read_record_runs(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
     let mut runs: Vec<RecordRun> = Vec::new();
     for batch in split_batches(bytes) {
-        for record in records(batch)?.iter().filter(|record| record.offset >= from) {
-            join(&mut runs, record.offset, name(record.value, partition, extra_max));
+        for record in parse_records(batch)?.iter().filter(|record| record.offset >= from) {
+            append_to_runs(&mut runs, record.offset, decode_value(record.value, partition, extra_max));
         }
     }
     Ok(runs)
@@ -148,7 +148,7 @@ pub struct Record<'a> {
 }
 
 /// Parses the records of one complete batch. Fails on an invalid CRC.
-pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
+pub fn parse_records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
     let base = base_offset(batch);
     let crc = u32::from_be_bytes([batch[CRC_POS], batch[CRC_POS + 1], batch[CRC_POS + 2], batch[CRC_POS + 3]]);
     ensure(crc == crc32c::crc32c(&batch[CRC_DATA_START..]), || {
@@ -157,11 +157,11 @@ pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
     ensure(batch[22] & 7 == 0, || format!("the batch at offset {base} is compressed"))?;
     let count = u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]);
     let mut rest = &batch[BATCH_HEADER_BYTES..];
-    (0..i64::from(count)).map(|n| record(&mut rest, base + n)).collect()
+    (0..i64::from(count)).map(|n| read_record(&mut rest, base + n)).collect()
 }
 
 /// Appends a record to `runs`, extending the last run if possible.
-pub fn join(runs: &mut Vec<RecordRun>, offset: i64, value: Value) {
+pub fn append_to_runs(runs: &mut Vec<RecordRun>, offset: i64, value: RecordValueId) {
     if let Some(last) = runs.last_mut()
         && last.first_value.producer == value.producer
         && last.first_value.counter + last.count == value.counter
@@ -173,17 +173,17 @@ pub fn join(runs: &mut Vec<RecordRun>, offset: i64, value: Value) {
     }
 }
 
-fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError> {
-    let len = varint(rest)?;
+fn read_record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError> {
+    let len = read_varint(rest)?;
     let Some((mut record, after)) = rest.split_at_checked(len) else {
         return fail(format!("the record at offset {offset} is truncated"));
     };
     *rest = after;
     record = record.get(1..).unwrap_or_default();
-    varint(&mut record)?;
-    varint(&mut record)?;
+    read_varint(&mut record)?;
+    read_varint(&mut record)?;
     let mut bytes = |field: &str| -> Result<&[u8], TestError> {
-        let len = varint(&mut record)?;
+        let len = read_varint(&mut record)?;
         let split = record.split_at_checked(len);
         let (bytes, after) =
             split.ok_or_else(|| TestError::Failed(format!("the {field} at offset {offset} is truncated")))?;
@@ -194,7 +194,7 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError>
 }
 
 /// Reads a zigzag varint. Returns 0 for a negative value, because only null lengths are negative here.
-fn varint(bytes: &mut &[u8]) -> Result<usize, TestError> {
+fn read_varint(bytes: &mut &[u8]) -> Result<usize, TestError> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
         let Some((byte, rest)) = bytes.split_first() else { return fail("a varint is truncated") };
@@ -221,23 +221,28 @@ fn put_varint(bytes: &mut Vec<u8>, value: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::{NON_IDEMPOTENT, RecordRun, UNKNOWN_PRODUCER, Value, build, read, split_batches, write_crc};
+    use super::{
+        NON_IDEMPOTENT, RecordRun, RecordValueId, UNKNOWN_PRODUCER, build, read_record_runs, split_batches, write_crc,
+    };
 
-    const FIRST_VALUE: Value = Value { producer: 3, counter: 250 };
+    const FIRST_VALUE: RecordValueId = RecordValueId { producer: 3, counter: 250 };
 
     #[test]
     fn consecutive_batches_are_read_back_as_one_record_run() {
         let mut bytes = build(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
-        let mut next = build(Value { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
+        let mut next = build(RecordValueId { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
         next[7] = 4;
         bytes.extend(next);
         assert_eq!(split_batches(&bytes).len(), 2);
         assert_eq!(
-            read(&bytes, 0, 7, 100).expect("sound"),
+            read_record_runs(&bytes, 0, 7, 100).expect("sound"),
             [RecordRun { offset: 0, first_value: FIRST_VALUE, count: 6 }]
         );
-        let part = read(&bytes[..bytes.len() - 1], 2, 7, 100).expect("sound");
-        assert_eq!(part, [RecordRun { offset: 2, first_value: Value { counter: 252, ..FIRST_VALUE }, count: 2 }]);
+        let part = read_record_runs(&bytes[..bytes.len() - 1], 2, 7, 100).expect("sound");
+        assert_eq!(
+            part,
+            [RecordRun { offset: 2, first_value: RecordValueId { counter: 252, ..FIRST_VALUE }, count: 2 }]
+        );
     }
 
     #[test]
@@ -245,10 +250,10 @@ mod tests {
         let mut bytes = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;
-        assert!(read(&bytes, 0, 7, 100).is_err());
+        assert!(read_record_runs(&bytes, 0, 7, 100).is_err());
         write_crc(&mut bytes);
-        assert_eq!(read(&bytes, 0, 7, 100).expect("sealed")[0].first_value.producer, UNKNOWN_PRODUCER);
+        assert_eq!(read_record_runs(&bytes, 0, 7, 100).expect("sealed")[0].first_value.producer, UNKNOWN_PRODUCER);
         let elsewhere = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
-        assert_eq!(read(&elsewhere, 0, 8, 100).expect("sound")[0].first_value.producer, UNKNOWN_PRODUCER);
+        assert_eq!(read_record_runs(&elsewhere, 0, 8, 100).expect("sound")[0].first_value.producer, UNKNOWN_PRODUCER);
     }
 }

@@ -12,41 +12,41 @@ pub struct Encoder {
 impl Encoder {
     /// Writes an int8 or a boolean.
     pub fn i8(&mut self, value: i8) -> &mut Encoder {
-        self.raw(&value.to_be_bytes())
+        self.raw_bytes(&value.to_be_bytes())
     }
 
     /// Writes an int16.
     pub fn i16(&mut self, value: i16) -> &mut Encoder {
-        self.raw(&value.to_be_bytes())
+        self.raw_bytes(&value.to_be_bytes())
     }
 
     /// Writes an int32.
     pub fn i32(&mut self, value: i32) -> &mut Encoder {
-        self.raw(&value.to_be_bytes())
+        self.raw_bytes(&value.to_be_bytes())
     }
 
     /// Writes an int64.
     pub fn i64(&mut self, value: i64) -> &mut Encoder {
-        self.raw(&value.to_be_bytes())
+        self.raw_bytes(&value.to_be_bytes())
     }
 
     /// Writes a string.
     pub fn string(&mut self, value: &str) -> &mut Encoder {
-        self.i16(i16::try_from(value.len()).unwrap_or(i16::MAX)).raw(value.as_bytes())
+        self.i16(i16::try_from(value.len()).unwrap_or(i16::MAX)).raw_bytes(value.as_bytes())
     }
 
     /// Writes a null string.
-    pub fn null(&mut self) -> &mut Encoder {
+    pub fn null_string(&mut self) -> &mut Encoder {
         self.i16(-1)
     }
 
     /// Writes the length of an array or byte string.
-    pub fn len(&mut self, len: usize) -> &mut Encoder {
+    pub fn length_prefix(&mut self, len: usize) -> &mut Encoder {
         self.i32(i32::try_from(len).unwrap_or(i32::MAX))
     }
 
     /// Writes raw bytes.
-    pub fn raw(&mut self, bytes: &[u8]) -> &mut Encoder {
+    pub fn raw_bytes(&mut self, bytes: &[u8]) -> &mut Encoder {
         self.bytes.extend_from_slice(bytes);
         self
     }
@@ -74,7 +74,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], TestError> {
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], TestError> {
         let mut bytes = [0; N];
         bytes.copy_from_slice(self.take(N)?);
         Ok(bytes)
@@ -82,22 +82,22 @@ impl<'a> Decoder<'a> {
 
     /// Reads an int8.
     pub fn i8(&mut self) -> Result<i8, TestError> {
-        self.array().map(i8::from_be_bytes)
+        self.take_array().map(i8::from_be_bytes)
     }
 
     /// Reads an int16.
     pub fn i16(&mut self) -> Result<i16, TestError> {
-        self.array().map(i16::from_be_bytes)
+        self.take_array().map(i16::from_be_bytes)
     }
 
     /// Reads an int32.
     pub fn i32(&mut self) -> Result<i32, TestError> {
-        self.array().map(i32::from_be_bytes)
+        self.take_array().map(i32::from_be_bytes)
     }
 
     /// Reads an int64.
     pub fn i64(&mut self) -> Result<i64, TestError> {
-        self.array().map(i64::from_be_bytes)
+        self.take_array().map(i64::from_be_bytes)
     }
 
     /// Reads a string. Null is returned as empty.

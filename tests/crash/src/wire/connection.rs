@@ -48,13 +48,14 @@ impl Connection {
     /// Sends a request without waiting. [`Connection::receive`] returns responses in request order.
     pub fn send(&mut self, request: &Request) -> Result<(), TestError> {
         self.last_correlation_id += 1;
-        let bytes = conformance::wire::frame(request.key, request.version, self.last_correlation_id, &request.body);
+        let bytes =
+            conformance::wire::request_frame(request.key, request.version, self.last_correlation_id, &request.body);
         self.stream.write_all(&bytes).context("sending")
     }
 
     /// Sends a request that has no response: Produce with acks=0.
     pub fn send_one_way(&mut self, request: &Request) -> Result<(), TestError> {
-        let bytes = conformance::wire::frame(request.key, request.version, 0, &request.body);
+        let bytes = conformance::wire::request_frame(request.key, request.version, 0, &request.body);
         self.stream.write_all(&bytes).context("sending")
     }
 

@@ -16,7 +16,7 @@ fn request(key: i16, version: i16, body: Encoder) -> Request {
 }
 
 /// Parses the partitions of all topics in a response, as pairs of the index and the result of `read`.
-fn partitions<T>(
+fn parse_partitions<T>(
     from: &mut Decoder<'_>,
     mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, TestError>,
 ) -> Result<Vec<PerPartition<T>>, TestError> {
@@ -30,16 +30,16 @@ fn partitions<T>(
 /// Builds a Produce v8 with one batch for each given partition of `topic`.
 pub fn produce(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Request {
     let mut to = Encoder::default();
-    to.null().i16(acks).i32(TIMEOUT_MS).len(1).string(topic).len(batches.len());
+    to.null_string().i16(acks).i32(TIMEOUT_MS).length_prefix(1).string(topic).length_prefix(batches.len());
     for (partition, batch) in batches {
-        to.i32(*partition).len(batch.len()).raw(batch);
+        to.i32(*partition).length_prefix(batch.len()).raw_bytes(batch);
     }
     request(0, 8, to)
 }
 
 /// Parses a Produce response into each partition's error code and base offset.
 pub fn parse_produce_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
-    partitions(&mut Decoder::new(body), |from| {
+    parse_partitions(&mut Decoder::new(body), |from| {
         let (error, base) = (from.i16()?, from.i64()?);
         from.i64()?;
         from.i64()?;
@@ -71,17 +71,26 @@ fn fetch_with_isolation(
     partition_bytes_max: i32,
 ) -> Request {
     let mut to = Encoder::default();
-    to.i32(-1).i32(wait_ms).i32(1).i32(32 << 20).i8(isolation).i32(0).i32(-1).len(1).string(topic).len(from.len());
+    to.i32(-1)
+        .i32(wait_ms)
+        .i32(1)
+        .i32(32 << 20)
+        .i8(isolation)
+        .i32(0)
+        .i32(-1)
+        .length_prefix(1)
+        .string(topic)
+        .length_prefix(from.len());
     for (partition, offset) in from {
         to.i32(*partition).i32(-1).i64(*offset).i64(-1).i32(partition_bytes_max);
     }
-    to.len(0).string("");
+    to.length_prefix(0).string("");
     request(1, 11, to)
 }
 
 /// The Fetch response for one partition.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct FetchedPartition {
     /// Error code.
     pub error: i16,
     /// High watermark.
@@ -95,16 +104,16 @@ pub struct Fetched {
 }
 
 /// Parses the partitions of a Fetch response.
-pub fn fetched(body: &[u8]) -> Result<Vec<PerPartition<Fetched>>, TestError> {
+pub fn parse_fetch_response(body: &[u8]) -> Result<Vec<PerPartition<FetchedPartition>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.i16()?;
     from.i32()?;
-    partitions(&mut from, |from| {
+    parse_partitions(&mut from, |from| {
         let (error, high_watermark, stable, _log_start) = (from.i16()?, from.i64()?, from.i64()?, from.i64()?);
         let aborted = from.read_array(|from| Ok((from.i64()?, from.i64()?)))?;
         from.i32()?;
-        Ok(Fetched { error, high_watermark, stable, aborted, records: from.bytes()?.to_vec() })
+        Ok(FetchedPartition { error, high_watermark, stable, aborted, records: from.bytes()?.to_vec() })
     })
 }
 
@@ -120,7 +129,7 @@ pub fn list_earliest_offsets(topic: &str, indexes: &[i32]) -> Request {
 
 fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
     let mut to = Encoder::default();
-    to.i32(-1).i8(0).len(1).string(topic).len(indexes.len());
+    to.i32(-1).i8(0).length_prefix(1).string(topic).length_prefix(indexes.len());
     for partition in indexes {
         to.i32(*partition).i64(time);
     }
@@ -128,10 +137,10 @@ fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
-pub fn listed(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
+pub fn parse_list_offsets_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    partitions(&mut from, |from| {
+    parse_partitions(&mut from, |from| {
         let error = from.i16()?;
         from.i64()?;
         Ok((error, from.i64()?))
@@ -139,9 +148,9 @@ pub fn listed(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
 }
 
 /// Builds an OffsetCommit v5 for a group without members.
-pub fn commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Request {
+pub fn offset_commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Request {
     let mut to = Encoder::default();
-    to.string(group).i32(-1).string("").len(1).string(topic).len(offsets.len());
+    to.string(group).i32(-1).string("").length_prefix(1).string(topic).length_prefix(offsets.len());
     for (partition, offset) in offsets {
         to.i32(*partition).i64(*offset).string("");
     }
@@ -149,16 +158,16 @@ pub fn commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Reques
 }
 
 /// Parses an OffsetCommit response into each partition's error code.
-pub fn committed(body: &[u8]) -> Result<Vec<PerPartition<i16>>, TestError> {
+pub fn parse_offset_commit_response(body: &[u8]) -> Result<Vec<PerPartition<i16>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    partitions(&mut from, |from| from.i16())
+    parse_partitions(&mut from, |from| from.i16())
 }
 
 /// Builds an OffsetFetch v3.
-pub fn offsets(group: &str, topic: &str, indexes: &[i32]) -> Request {
+pub fn offset_fetch(group: &str, topic: &str, indexes: &[i32]) -> Request {
     let mut to = Encoder::default();
-    to.string(group).len(1).string(topic).len(indexes.len());
+    to.string(group).length_prefix(1).string(topic).length_prefix(indexes.len());
     for partition in indexes {
         to.i32(*partition);
     }
@@ -170,7 +179,7 @@ pub fn offsets(group: &str, topic: &str, indexes: &[i32]) -> Request {
 pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    let mut read = partitions(&mut from, |from| {
+    let mut read = parse_partitions(&mut from, |from| {
         let offset = from.i64()?;
         from.string()?;
         Ok((from.i16()?, offset))
@@ -210,7 +219,7 @@ pub fn parse_find_coordinator(body: &[u8]) -> Result<(i16, i32), TestError> {
 /// Builds a non-transactional InitProducerId v1.
 pub fn init_producer_id() -> Request {
     let mut to = Encoder::default();
-    to.null().i32(TIMEOUT_MS);
+    to.null_string().i32(TIMEOUT_MS);
     request(22, 1, to)
 }
 
@@ -224,7 +233,7 @@ pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), TestError> {
 /// Builds a CreateTopics v4 for one topic.
 pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&str, &str)]) -> Request {
     let mut to = Encoder::default();
-    to.len(1).string(topic).i32(partitions).i16(replicas).len(0).len(configs.len());
+    to.length_prefix(1).string(topic).i32(partitions).i16(replicas).length_prefix(0).length_prefix(configs.len());
     for (key, value) in configs {
         to.string(key).string(value);
     }
@@ -248,14 +257,14 @@ pub fn parse_topic_results(body: &[u8], with_message: bool) -> Result<Vec<(Strin
 /// Builds a DeleteTopics v3 for one topic.
 pub fn delete_topic(topic: &str) -> Request {
     let mut to = Encoder::default();
-    to.len(1).string(topic).i32(TIMEOUT_MS);
+    to.length_prefix(1).string(topic).i32(TIMEOUT_MS);
     request(20, 3, to)
 }
 
 /// Builds a DeleteRecords v1 that deletes everything below the given offset of each partition.
 pub fn delete_records(topic: &str, below: &[PerPartition<i64>]) -> Request {
     let mut to = Encoder::default();
-    to.len(1).string(topic).len(below.len());
+    to.length_prefix(1).string(topic).length_prefix(below.len());
     for (partition, offset) in below {
         to.i32(*partition).i64(*offset);
     }
@@ -267,7 +276,7 @@ pub fn delete_records(topic: &str, below: &[PerPartition<i64>]) -> Request {
 pub fn records_deleted(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    partitions(&mut from, |from| {
+    parse_partitions(&mut from, |from| {
         let low = from.i64()?;
         Ok((from.i16()?, low))
     })
@@ -292,7 +301,7 @@ pub struct PartitionMetadata {
 }
 
 /// Parses a Metadata response into each topic's name and partitions.
-pub fn topics(body: &[u8]) -> Result<Vec<(String, Vec<PartitionMetadata>)>, TestError> {
+pub fn parse_metadata_response(body: &[u8]) -> Result<Vec<(String, Vec<PartitionMetadata>)>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.read_array(|from| {

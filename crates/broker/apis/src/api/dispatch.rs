@@ -87,15 +87,16 @@ pub(crate) fn handle_request(
             "the broker is not ready for requests: it is still catching up with the cluster".to_owned(),
         );
     }
-    let caller = cx.session.caller(header.client_id.as_deref(), to).with_next_request(cx.has_next_frame);
+    let caller =
+        cx.session.caller_for_request(header.client_id.as_deref(), to).with_has_next_request(cx.has_next_frame);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 
 /// Handles a request from another broker's envelope. `body` starts after the request header.
 pub(crate) fn handle_forwarded(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
-    match handler_for(caller.key()).filter(|_| is_enabled_on_listener(caller.key(), true)) {
+    match handler_for(caller.api_key()).filter(|_| is_enabled_on_listener(caller.api_key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
-        None => Reply::Close(format!("{} is not supported", caller.key().name())),
+        None => Reply::Close(format!("{} is not supported", caller.api_key().name())),
     }
 }
 
@@ -118,10 +119,10 @@ where
     T: Request + Decode<'a>,
     T::Response<'static>: Response,
 {
-    let (name, version) = (caller.key().name(), caller.version());
+    let (name, version) = (caller.api_key().name(), caller.version());
     let request = T::decode(body, version)
         .map_err(|error| Reply::Close(format!("failed to decode {name} v{version} request: {error}")))?;
-    match required_cluster_operation(caller.key())
+    match required_cluster_operation(caller.api_key())
         .map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER))
     {
         Ok(()) => Ok(request),
@@ -187,7 +188,7 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
             true => {
                 let request = decode(caller, body)?;
                 match caller.check(Operation::ClusterAction, Resource::CLUSTER) {
-                    Ok(()) => api::nodes::fetch(&broker.context, caller, &request),
+                    Ok(()) => api::nodes::handle_metadata_fetch(&broker.context, caller, &request),
                     Err(error) => caller.reply_error(&request, &error),
                 }
             }
@@ -201,8 +202,8 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
         ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(&broker.context, caller, decode(caller, body)?)),
         ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_quotas)?)),
         ApiKey::AlterClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::alter(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(sasl::handshake(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
-        ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(sasl::authenticate(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
+        ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(sasl::handle_handshake(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
+        ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(sasl::handle_authenticate(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
         ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_scram)?)),
         ApiKey::AlterUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::alter(&broker.context, caller, decode(caller, body)?)),
         ApiKey::CreateDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::create(broker, caller, decode(caller, body)?)),
@@ -231,14 +232,14 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
         ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::subscriptions(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
-        ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::push(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
+        ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::handle_get_subscriptions(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
+        ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::handle_push_telemetry(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
         ApiKey::DescribeTopicPartitions => |broker, caller, _, body| Ok(api::topics::describe_topic_partitions::handle(broker, caller, decode(caller, body)?)),
         ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(&broker.context, caller, decode_with_error_response(caller, body, |request, error| error_responses::elect_leaders(request, caller.version(), error))?)),
         ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(&broker.context, caller, decode_with_error_response(caller, body, error_responses::alter_reassignments)?)),
         ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::broker(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::controller(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_broker(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_controller(&broker.context, caller, decode(caller, body)?)),
         _ => return node_handler(key).or_else(|| group_handler(key)),
     };
     Some(handler)
@@ -249,13 +250,13 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
 fn node_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Envelope => |broker, caller, _, body| Ok(api::envelope::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::vote(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::handle_vote(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(&broker.context, caller, decode(caller, body)?)),
         ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterPartitionRequest>(caller, body)?)),
         ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::heartbeat(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::handle_broker_heartbeat(&broker.context, caller, decode(caller, body)?)),
         ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
         ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
         ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
@@ -295,7 +296,7 @@ fn group_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::read(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::write(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::delete(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::share_groups::states::summary(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::share_groups::states::read_summary(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::DescribeShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::describe(broker, caller, decode(caller, body)?)),
         ApiKey::AlterShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::alter(broker, caller, decode(caller, body)?)),
         ApiKey::DeleteShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::delete(broker, caller, decode(caller, body)?)),

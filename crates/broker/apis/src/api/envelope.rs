@@ -17,7 +17,7 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
 /// The length of a frame's size prefix. An envelope contains frames without it.
-const SIZE: usize = 4;
+const SIZE_PREFIX_BYTES: usize = 4;
 /// The version that prefixes a serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
 
@@ -45,7 +45,7 @@ pub(crate) fn wrap_request<R: Request + Encode>(
         IpAddr::V6(address) => address.octets().to_vec(),
     };
     Ok(EnvelopeRequest {
-        request_data: Cow::Owned(sealed[SIZE..].to_vec()),
+        request_data: Cow::Owned(sealed[SIZE_PREFIX_BYTES..].to_vec()),
         request_principal: Some(Cow::Owned(writer.buf)),
         client_host_address: Cow::Owned(address),
         ..EnvelopeRequest::default()
@@ -74,12 +74,12 @@ pub(crate) fn unwrap_response<R: Request>(
 }
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
-    match open(broker, caller, request) {
+    match execute_enclosed_request(broker, caller, request) {
         Ok(reply) => {
             let caller = caller.clone();
             Reply::Deferred(Box::pin(async move {
                 let response = await_response(&caller, reply).await?;
-                let response_data = Some(Cow::Borrowed(&response.bytes[SIZE..]));
+                let response_data = Some(Cow::Borrowed(&response.bytes[SIZE_PREFIX_BYTES..]));
                 caller.encode_delayed(&EnvelopeResponse { response_data, ..EnvelopeResponse::default() })
             }))
         }
@@ -88,7 +88,11 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRe
 }
 
 /// Executes the request in an envelope.
-fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, ApiError> {
+fn execute_enclosed_request(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &EnvelopeRequest<'_>,
+) -> Result<Reply, ApiError> {
     if !broker.context.controller.is_local() {
         return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
     }
@@ -96,9 +100,9 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
     let unreadable =
         |_| ApiError::new(ErrorCode::PrincipalDeserializationFailure, "the envelope has no valid principal");
     let (principal, auth_method) =
-        principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
-    let address =
-        address(&request.client_host_address).ok_or_else(|| invalid("the envelope has no valid client address"))?;
+        decode_principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
+    let address = decode_ip_address(&request.client_host_address)
+        .ok_or_else(|| invalid("the envelope has no valid client address"))?;
     let mut reader = Reader::new(&request.request_data);
     let header =
         frame::decode_request_header(&mut reader).map_err(|_| invalid("the envelope has no valid request header"))?;
@@ -119,7 +123,7 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
 
 /// Decodes the client principal from an Envelope request. The forwarding broker has already authenticated the client,
 /// if its listener requires authentication.
-fn principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeError> {
+fn decode_principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
     let principal = DefaultPrincipalData::decode(&mut reader, version)?;
@@ -128,7 +132,7 @@ fn principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeEr
     Ok((Principal::new(principal.type_.into_owned(), principal.name.into_owned()), auth_method))
 }
 
-fn address(bytes: &[u8]) -> Option<IpAddr> {
+fn decode_ip_address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|address| address.to_canonical())
 }

@@ -57,8 +57,8 @@ where
         )
     };
     let (reply, decided) = decided.map_err(busy)??;
-    change_logging::log(caller, &changed);
-    let committed = tokio::time::timeout_at(deadline, context.controller.committed(decided)).await;
+    change_logging::log_changes(caller, &changed);
+    let committed = tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
     if decided.records >= LARGE_CHANGE_RECORDS {
         (context.release_memory)(true);
     }

@@ -41,7 +41,8 @@ pub(super) type ShardResult = Result<group_coordinator::Reply, ApiError>;
 /// Checks that the KIP-848 consumer protocol is enabled. This requires `group.version` 1 or later in the cluster, and
 /// `consumer` in this node's `group.coordinator.rebalance.protocols`.
 fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
-    if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
+    if coordinators.group_protocols.consumer && coordinators.context.image().feature_level(metadata::GROUP_VERSION) >= 1
+    {
         return Ok(());
     }
     let reason =
@@ -69,7 +70,9 @@ pub(super) fn split_by_authorization<'a>(
 /// Checks that the KIP-1071 streams protocol is enabled: finalized in the cluster and not disabled in the node's
 /// config.
 fn streams_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
-    if coordinators.group_protocols.streams && coordinators.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
+    if coordinators.group_protocols.streams
+        && coordinators.context.image().feature_level(metadata::STREAMS_VERSION) >= 1
+    {
         return Ok(());
     }
     let reason =
@@ -166,7 +169,7 @@ fn run_or_defer(
 /// Without this check, the append would fail and force the coordinator to reload all groups of the partition. That
 /// would happen repeatedly, because consumers keep committing.
 fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError> {
-    if caller.key() != ApiKey::OffsetCommit {
+    if caller.api_key() != ApiKey::OffsetCommit {
         return Ok(());
     }
     partition.check_min_isr().map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))

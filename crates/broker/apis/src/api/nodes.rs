@@ -48,7 +48,11 @@ where
 }
 
 /// Handles BrokerHeartbeat (KIP-631).
-pub(crate) fn heartbeat(context: &Arc<NodeContext>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
+pub(crate) fn handle_broker_heartbeat(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: BrokerHeartbeatRequest,
+) -> Reply {
     match context.controller.receive_heartbeat(&request) {
         Some(response) => caller.reply_now(&response),
         None => handle_on_controller(context, caller, request),
@@ -68,7 +72,7 @@ where
     Reply::Deferred(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(COMMIT_TIMEOUT, context.controller.committed(decided)).await;
+                let committed = tokio::time::timeout(COMMIT_TIMEOUT, context.controller.wait_for_commit(decided)).await;
                 let late = || {
                     ApiError::new(
                         ErrorCode::RequestTimedOut,
@@ -84,12 +88,12 @@ where
 }
 
 /// Handles Vote (KIP-595, KIP-996).
-pub(crate) fn vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
-    let (response, context, caller) = (context.quorum.vote(request), Arc::clone(context), caller.clone());
+pub(crate) fn handle_vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
+    let (response, context, caller) = (context.quorum.handle_vote(request), Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = leader(&context, |node_id, host, port| voted::NodeEndpoint {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| voted::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -106,11 +110,12 @@ pub(crate) fn begin_quorum_epoch(
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (context.quorum.begin_quorum_epoch(request), Arc::clone(context), caller.clone());
+    let (response, context, caller) =
+        (context.quorum.handle_begin_quorum_epoch(request), Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = leader(&context, |node_id, host, port| begun::NodeEndpoint {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| begun::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -131,7 +136,7 @@ pub(crate) fn end_quorum_epoch(
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = leader(&context, |node_id, host, port| ended::NodeEndpoint {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| ended::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -143,13 +148,13 @@ pub(crate) fn end_quorum_epoch(
 }
 
 /// Handles a Fetch of the metadata log.
-pub(crate) fn fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let response = context.quorum.fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
+pub(crate) fn handle_metadata_fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+    let response = context.quorum.handle_fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 16 {
-            response.node_endpoints = leader(&context, |node_id, host, port| fetched::NodeEndpoint {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| fetched::NodeEndpoint {
                 node_id,
                 host,
                 port: i32::from(port),
@@ -167,7 +172,7 @@ pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, reques
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = leader(&context, |node_id, host, port| snapshot::NodeEndpoint {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| snapshot::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -179,7 +184,10 @@ pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, reques
 }
 
 /// Returns the quorum leader's endpoint, if known, as the message type that `build` builds.
-fn leader<T>(context: &NodeContext, build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
+fn quorum_leader_endpoints<T>(
+    context: &NodeContext,
+    build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T,
+) -> Vec<T> {
     let known = context.quorum.leader_endpoint();
     known.map(|(node, host, port)| build(node.0, host, port)).into_iter().collect()
 }

@@ -5,7 +5,7 @@ use crate::api::dispatch;
 use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
 use crate::request::throttle::QuotaUsage;
-use network::{ConnContext, Observer, Peer, PrefetchFuture, Reply, SendFile, Service};
+use network::{ConnContext, ConnectionObserver, Peer, PrefetchFuture, Reply, SendFile, Service};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl Service for NodeService {
 /// Records the request's API and latency in the metrics once its response is ready.
 fn with_metrics(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
-        broker.context.metrics.request(key, broker.context.clock.monotonic().since(started), failed);
+        broker.context.metrics.record_request(key, broker.context.clock.monotonic().since(started), failed);
     };
     match reply {
         Reply::Ready(ref outgoing) => count(broker, outgoing.has_error),
@@ -128,7 +128,7 @@ fn with_metrics(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, repl
 /// Records connection events in the metrics.
 pub struct ConnectionMetrics(pub Arc<Metrics>);
 
-impl Observer for ConnectionMetrics {
+impl ConnectionObserver for ConnectionMetrics {
     fn connection_opened(&self, _listener: &str) {
         self.0.accepted.add(1);
         self.0.connections.add(1);
@@ -145,10 +145,10 @@ impl Observer for ConnectionMetrics {
     fn slow_request_closed(&self) {
         self.0.slow_requests_closed.add(1);
     }
-    fn bytes_in(&self, bytes: usize) {
+    fn bytes_received(&self, bytes: usize) {
         self.0.received_bytes.add(bytes as u64);
     }
-    fn bytes_out(&self, bytes: usize) {
+    fn bytes_sent(&self, bytes: usize) {
         self.0.sent_bytes.add(bytes as u64);
     }
 }

@@ -20,7 +20,7 @@ const MEMBER_LEN_MAX: usize = 36;
 
 /// Checks that share groups are enabled by the cluster's finalized `share.version`.
 fn share_protocol(image: &MetadataImage) -> Result<(), ApiError> {
-    if image.feature(metadata::SHARE_VERSION) >= 1 {
+    if image.feature_level(metadata::SHARE_VERSION) >= 1 {
         return Ok(());
     }
     Err(ApiError::new(ErrorCode::UnsupportedVersion, "share groups require share.version 1"))
@@ -34,7 +34,7 @@ fn check_member(member: &str) -> Result<(), ApiError> {
 }
 
 /// Validates and authorizes the group and member of a ShareFetch or ShareAcknowledge, and returns them.
-fn member<'a>(
+fn validate_group_member<'a>(
     context: &NodeContext,
     caller: &Caller,
     group: Option<&'a str>,

@@ -7,7 +7,7 @@ use crate::Broker;
 use crate::request::caller::{AuthenticationMethod, Caller, Principal};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
-use auth::{Authenticated, AuthenticationFailure, Mechanism, SaslServer, SaslStep};
+use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStep};
 use network::{ConnContext, OutgoingResponse, Reply};
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 /// Handles SaslHandshake, in which the client chooses a mechanism.
-pub(crate) fn handshake(
+pub(crate) fn handle_handshake(
     broker: &Broker,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
@@ -45,7 +45,7 @@ pub(crate) fn handshake(
 }
 
 /// Handles SaslAuthenticate, which carries the mechanism's next token.
-pub(crate) fn authenticate(
+pub(crate) fn handle_authenticate(
     broker: &Arc<Broker>,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
@@ -87,7 +87,7 @@ pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Sessio
         }
         Err(AuthenticationFailure { message, detail }) => {
             let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
-            let caller = cx.session.caller(None, to);
+            let caller = cx.session.caller_for_request(None, to);
             close_after_delay(broker, &caller, None, format!("authentication failed: {}", detail.unwrap_or(message)))
         }
     }
@@ -115,10 +115,10 @@ fn process_token(
         }
         SaslStep::Done(challenge, authenticated) => (challenge, authenticated),
     };
-    let (challenge, Authenticated { user, credential_expiry_ms, via_delegation_token }) = authenticated;
+    let (challenge, AuthenticatedClient { user, credential_expiry_ms, via_delegation_token }) = authenticated;
     let of_token =
         credential_expiry_ms.map(|credential_expiry_ms| credential_expiry_ms.saturating_sub(accounts.now_ms).max(0));
-    let lifetime_ms = of_token.into_iter().chain(accounts.users().session_ms).min();
+    let lifetime_ms = of_token.into_iter().chain(accounts.mechanism_config().session_ms).min();
     let auth_method =
         if via_delegation_token { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
     complete_authentication(broker, cx, user, auth_method, lifetime_ms)?;

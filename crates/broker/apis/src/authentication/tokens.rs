@@ -20,7 +20,7 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct OauthTokenValidator {
     validator: BearerValidator,
-    source: Source,
+    source: SigningKeySource,
     /// The signing keys; `None` until an HTTPS provider has responded.
     keys: Mutex<Option<Arc<KeySet>>>,
     /// Set when a token fails validation, because the provider may have signed it with a key that this node has not
@@ -30,7 +30,7 @@ pub(super) struct OauthTokenValidator {
 
 /// The source of the signing keys.
 #[derive(Debug)]
-enum Source {
+enum SigningKeySource {
     /// A file that another process updates, and its modification time when the keys were loaded.
     File(PathBuf, Mutex<Option<SystemTime>>),
     /// The provider's URL, with the refresh interval and the time of the last request.
@@ -45,21 +45,22 @@ impl OauthTokenValidator {
         };
         let provider = OauthTokenValidator {
             validator: validator_from_config(&value)?,
-            source: source(&value)?,
+            source: key_source_from_config(&value)?,
             keys: Mutex::default(),
             may_be_missing_key: AtomicBool::default(),
         };
         // Load a key file now, so that a missing file is reported as a configuration error. An HTTPS provider may be
         // slow or restarting, so it is contacted only later, by `refresh_keys`.
-        if matches!(provider.source, Source::File(..)) {
-            provider.read()?;
+        if matches!(provider.source, SigningKeySource::File(..)) {
+            provider.load_signing_keys()?;
         }
         Ok(provider)
     }
 
     /// Takes over the keys that `previous` has fetched, if it has the same URL.
     pub(super) fn inherit_keys(&self, previous: &OauthTokenValidator) {
-        if let (Source::Https { url, .. }, Source::Https { url: before, .. }) = (&self.source, &previous.source)
+        if let (SigningKeySource::Https { url, .. }, SigningKeySource::Https { url: before, .. }) =
+            (&self.source, &previous.source)
             && url == before
         {
             self.keys.lock().clone_from(&previous.keys.lock());
@@ -70,8 +71,8 @@ impl OauthTokenValidator {
     /// out.
     pub(super) fn refresh_keys(&self) {
         let is_due = match &self.source {
-            Source::File(path, changed) => modified_time(path) != *changed.lock(),
-            Source::Https { refresh_interval, last_fetch, .. } => {
+            SigningKeySource::File(path, changed) => modified_time(path) != *changed.lock(),
+            SigningKeySource::Https { refresh_interval, last_fetch, .. } => {
                 let may_be_missing_key = self.may_be_missing_key.load(Ordering::Relaxed) || self.keys.lock().is_none();
                 let after =
                     if may_be_missing_key { MIN_REFRESH_INTERVAL.min(*refresh_interval) } else { *refresh_interval };
@@ -81,21 +82,21 @@ impl OauthTokenValidator {
         if !is_due {
             return;
         }
-        match self.read() {
+        match self.load_signing_keys() {
             Ok(()) => tracing::info!("loaded the OAuth signing keys"),
             Err(error) => tracing::error!(%error, "failed to refresh the OAuth signing keys; using the cached keys"),
         }
     }
 
-    fn read(&self) -> Result<(), ConfigError> {
+    fn load_signing_keys(&self) -> Result<(), ConfigError> {
         let config_error = |reason: String| format!("sasl.oauthbearer.jwks.endpoint.url: {reason}");
         self.may_be_missing_key.store(false, Ordering::Relaxed);
         let text = match &self.source {
-            Source::File(path, changed) => {
+            SigningKeySource::File(path, changed) => {
                 *changed.lock() = modified_time(path);
                 std::fs::read(path).map_err(|error| config_error(format!("{}: {error}", path.display())))?
             }
-            Source::Https { url, tls, last_fetch, .. } => {
+            SigningKeySource::Https { url, tls, last_fetch, .. } => {
                 *last_fetch.lock() = Some(Instant::now());
                 tls.reload_if_changed();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -108,9 +109,9 @@ impl OauthTokenValidator {
         Ok(())
     }
 
-    pub(super) fn check(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
+    pub(super) fn validate_token(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
         let keys = self.keys.lock().clone().ok_or("the OAuth provider's signing keys have not been loaded yet")?;
-        let checked = self.validator.check(token, &keys, now_ms);
+        let checked = self.validator.validate_token(token, &keys, now_ms);
         if checked.is_err() {
             self.may_be_missing_key.store(true, Ordering::Relaxed);
         }
@@ -140,10 +141,10 @@ fn validator_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<
     })
 }
 
-fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigError> {
+fn key_source_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<SigningKeySource, ConfigError> {
     let url = value("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
-        return Ok(Source::File(path.into(), Mutex::default()));
+        return Ok(SigningKeySource::File(path.into(), Mutex::default()));
     }
     if !url.starts_with("https://") {
         return Err("OAUTHBEARER requires the provider's signing keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
@@ -153,7 +154,7 @@ fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigE
     let module = module.map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let settings = TlsSettings::read(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
     let every = value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
-    Ok(Source::Https {
+    Ok(SigningKeySource::Https {
         url: url.to_owned(),
         tls: Arc::new(TlsClient::new(settings)?),
         refresh_interval: Duration::from_millis(every.unwrap_or(3_600_000)),

@@ -39,11 +39,11 @@ struct EnabledAuditLog {
     logs_reads: bool,
     hasher: RandomState,
     clock: Arc<dyn Clock>,
-    state: Mutex<State>,
+    state: Mutex<AuditBuffer>,
 }
 
 #[derive(Default)]
-struct State {
+struct AuditBuffer {
     buffer: Vec<u8>,
     dropped_lines: u64,
     recent_lines: HashMap<u64, RecentAuditLine>,
@@ -95,7 +95,7 @@ impl AuditLog {
             host: caller.address(),
             client_id: caller.client_id(),
             listener: caller.listener(),
-            api: caller.key().name(),
+            api: caller.api_key().name(),
             operation,
             resource,
             is_allowed: result.is_allowed,
@@ -177,7 +177,7 @@ impl EnabledAuditLog {
             "allowed": is_allowed,
             "reason": decision_reason.to_string(),
         });
-        state.add(&line);
+        state.buffer_line(&line);
         if state.recent_lines.len() < MAX_DEDUP_ENTRIES {
             state.recent_lines.insert(kind, RecentAuditLine { written_at, line, repeat_count: 0 });
         }
@@ -193,12 +193,12 @@ impl EnabledAuditLog {
                 if known.repeat_count > 0 {
                     known.line["timestamp"] = now.0.into();
                     known.line["repeats"] = known.repeat_count.into();
-                    state.add(&known.line);
+                    state.buffer_line(&known.line);
                 }
             }
             if state.dropped_lines > 0 && state.buffer.is_empty() {
                 let lost = std::mem::take(&mut state.dropped_lines);
-                state.add(&json!({ "timestamp": now.0, "lost_lines": lost }));
+                state.buffer_line(&json!({ "timestamp": now.0, "lost_lines": lost }));
             }
             std::mem::take(&mut state.buffer)
         };
@@ -218,8 +218,8 @@ impl EnabledAuditLog {
     }
 }
 
-impl State {
-    fn add(&mut self, line: &Value) {
+impl AuditBuffer {
+    fn buffer_line(&mut self, line: &Value) {
         let line = line.to_string();
         if self.buffer.len() + line.len() >= MAX_BUFFERED_BYTES {
             self.dropped_lines += 1;

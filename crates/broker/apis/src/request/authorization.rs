@@ -61,7 +61,7 @@ impl Authorization {
     }
 
     /// Returns whether `action` is allowed.
-    pub fn allow(&self, action: &Action<'_>) -> bool {
+    pub fn is_allowed(&self, action: &Action<'_>) -> bool {
         self.authorizer.as_ref().is_none_or(|state| authorize_action(&state.current.load(), action).is_allowed)
     }
 
@@ -88,7 +88,7 @@ impl Authorization {
 
     fn can_describe_topic(&self, identity: &Identity, topic: &str) -> bool {
         let (principal, host) = (identity.principal.as_borrowed(), identity.address);
-        self.allow(&Action { principal, host, operation: Operation::Describe, resource: Resource::topic(topic) })
+        self.is_allowed(&Action { principal, host, operation: Operation::Describe, resource: Resource::topic(topic) })
     }
 }
 
@@ -147,9 +147,9 @@ impl Caller {
     }
 
     /// Returns the caller's authorized operations on a resource, as a bit set of operation codes (KIP-430).
-    pub(crate) fn operations(&self, resource: Resource<'_>) -> i32 {
+    pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         match &self.authorization().authorizer {
-            Some(state) => state.current.load().operations(self.principal(), self.address(), resource),
+            Some(state) => state.current.load().authorized_operations(self.principal(), self.address(), resource),
             None => {
                 resource.resource_type.operations().iter().fold(0, |bits, operation| bits | (1 << operation.code()))
             }
@@ -159,7 +159,11 @@ impl Caller {
     /// Returns the caller's authorized operations on the cluster. As in Kafka, there are none if it may not describe
     /// the cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
-        if self.is_authorized(Operation::Describe, Resource::CLUSTER) { self.operations(Resource::CLUSTER) } else { 0 }
+        if self.is_authorized(Operation::Describe, Resource::CLUSTER) {
+            self.authorized_operations(Resource::CLUSTER)
+        } else {
+            0
+        }
     }
 }
 

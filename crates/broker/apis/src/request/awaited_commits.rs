@@ -26,7 +26,7 @@ pub(crate) struct AwaitedCommits {
 impl AwaitedCommits {
     /// Adds everything written to `partition` so far to the commits to wait for.
     pub fn add(&mut self, partition: Arc<Partition>) {
-        if let Some(end) = partition.unsynced_end() {
+        if let Some(end) = partition.unsynced_end_offset() {
             self.open.insert(partition.tp.clone(), (partition, end));
         }
     }
@@ -42,7 +42,7 @@ impl AwaitedCommits {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());
         loop {
-            signal.wake_after(self.open.len());
+            signal.wake_after_notifications(self.open.len());
             let mut group = CommitGroup::default();
             self.open.retain(|_, (partition, end)| {
                 let waits = partition.wait_committed(*end, &signal, &mut group) == Ok(false);
@@ -55,7 +55,7 @@ impl AwaitedCommits {
             if self.open.is_empty() {
                 return;
             }
-            if !manager.wait(timers, &signal, deadline).await {
+            if !manager.wait_for_signal(timers, &signal, deadline).await {
                 self.open.retain(|_, (partition, end)| {
                     partition.unwatch(&signal);
                     partition.is_committed(*end) == Ok(false)
@@ -69,7 +69,7 @@ impl AwaitedCommits {
     ///
     /// # Errors
     /// Returns REQUEST_TIMED_OUT if the partition's commit did not complete in time.
-    pub fn check(&self, partition: &Partition) -> Result<(), ApiError> {
+    pub fn check_committed(&self, partition: &Partition) -> Result<(), ApiError> {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());
         }

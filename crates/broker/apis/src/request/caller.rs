@@ -101,7 +101,7 @@ impl Caller {
     }
 
     /// Records whether the connection's next request has started to arrive.
-    pub(crate) fn with_next_request(self, has_next_request: bool) -> Caller {
+    pub(crate) fn with_has_next_request(self, has_next_request: bool) -> Caller {
         Caller { has_next_request, ..self }
     }
 
@@ -161,7 +161,7 @@ impl Caller {
     }
 
     /// Returns the request's API key.
-    pub fn key(&self) -> ApiKey {
+    pub fn api_key(&self) -> ApiKey {
         self.reply_to.key
     }
 

@@ -14,7 +14,7 @@ use types::Uuid;
 const MAX_LOGGED_CHANGES: usize = 20;
 
 /// Logs each change with the client that requested it.
-pub(crate) fn log(by: &Caller, changes: &[String]) {
+pub(crate) fn log_changes(by: &Caller, changes: &[String]) {
     changes.iter().for_each(|change| tracing::info!(%by, "{change}"));
 }
 

@@ -42,7 +42,7 @@ pub enum PushTelemetryError {
 /// A metric's name and labels.
 type SeriesKey = (String, Vec<(String, String)>);
 
-struct Client {
+struct ClientTelemetry {
     name: String,
     interval_ms: i32,
     last_seen: Monotonic,
@@ -53,7 +53,7 @@ struct Client {
 /// The latest pushed metrics of all clients.
 pub struct ClientTelemetryStore {
     max_series: usize,
-    clients: Mutex<BTreeMap<Uuid, Client>>,
+    clients: Mutex<BTreeMap<Uuid, ClientTelemetry>>,
 }
 
 impl ClientTelemetryStore {
@@ -65,7 +65,7 @@ impl ClientTelemetryStore {
     /// Records that a client requested its subscription.
     pub(crate) fn record_subscription(&self, id: Uuid, name: &str, subscription: Subscription, now: Monotonic) {
         let mut clients = self.clients.lock();
-        let client = entry(&mut clients, id, name, now);
+        let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
         // A client may push immediately after it receives a subscription.
         client.last_push = None;
@@ -75,7 +75,7 @@ impl ClientTelemetryStore {
     }
 
     /// Replaces the metrics that the client pushed previously.
-    pub fn push(
+    pub fn store_pushed_metrics(
         &self,
         id: Uuid,
         name: &str,
@@ -87,7 +87,7 @@ impl ClientTelemetryStore {
         let mut clients = self.clients.lock();
         let known: usize =
             clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
-        let client = entry(&mut clients, id, name, now);
+        let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
         // Reject a push as too early only if less than half the interval has passed, to allow for clock and network
         // jitter.
@@ -132,13 +132,23 @@ impl ClientTelemetryStore {
     }
 }
 
-fn entry<'c>(clients: &'c mut BTreeMap<Uuid, Client>, id: Uuid, name: &str, now: Monotonic) -> &'c mut Client {
+fn get_or_insert_client<'c>(
+    clients: &'c mut BTreeMap<Uuid, ClientTelemetry>,
+    id: Uuid,
+    name: &str,
+    now: Monotonic,
+) -> &'c mut ClientTelemetry {
     if clients.len() >= CLIENTS_MAX && !clients.contains_key(&id) {
         let oldest = clients.iter().min_by_key(|(_, client)| client.last_seen).map(|(id, _)| *id);
         oldest.map(|oldest| clients.remove(&oldest));
     }
-    let new =
-        || Client { name: String::new(), interval_ms: 0, last_seen: now, last_push: None, series: BTreeMap::new() };
+    let new = || ClientTelemetry {
+        name: String::new(),
+        interval_ms: 0,
+        last_seen: now,
+        last_push: None,
+        series: BTreeMap::new(),
+    };
     let client = clients.entry(id).or_insert_with(new);
     (client.last_seen, client.name) = (now, name.chars().take(MAX_TEXT_LEN).collect());
     client
@@ -165,7 +175,7 @@ mod tests {
         let subscription = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {
             let now = Monotonic(0).plus_millis(at_ms);
-            pushed.push(Uuid::from_bytes([id; 16]), "c", subscription.clone(), false, now, metrics)
+            pushed.store_pushed_metrics(Uuid::from_bytes([id; 16]), "c", subscription.clone(), false, now, metrics)
         };
         let count = |at_ms: i64| {
             pushed.collect_series(Monotonic(0).plus_millis(at_ms)).values().map(BTreeMap::len).sum::<usize>()

@@ -20,12 +20,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
-const VERSION: i16 = 4;
+const EPOCH_QUERY_VERSION: i16 = 4;
 /// The overall timeout for confirming leadership. It is longer than the default broker session timeout, so that an
 /// unresponsive replica leaves the ISR before the confirmation times out.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The request timeout for each replica.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const REPLICA_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff before querying unconfirmed replicas again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -68,7 +68,7 @@ impl LeaderEpochSnapshot {
 
     async fn is_confirmed(&self, manager: &ReplicaManager) -> bool {
         let mut confirmed = BTreeSet::from([manager.context.node_id]);
-        while let Some(candidates) = self.candidates(manager) {
+        while let Some(candidates) = self.leader_candidates(manager) {
             for node in &candidates - &confirmed {
                 match self.query_replica(manager, node).await[..] {
                     [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch] => drop(confirmed.insert(node)),
@@ -87,7 +87,7 @@ impl LeaderEpochSnapshot {
 
     /// Returns the nodes that could be elected as the next leader, or `None` if this node already knows that its leader
     /// epoch has ended.
-    fn candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
+    fn leader_candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
         let replica = manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
         let image = manager.context.quorum.borrow_image();
         let known = image.topics().by_id(self.topic_id)?.partition(self.index)?;
@@ -111,10 +111,16 @@ impl LeaderEpochSnapshot {
         let request =
             OffsetForLeaderEpochRequest { replica_id: manager.context.node_id.0, topics, ..Default::default() };
         let Some(address) = manager.context.broker_address(node) else { return Vec::new() };
-        let result = manager.context.peers.epochs.send_request(&address, &request, VERSION, TIMEOUT, |response| {
-            let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-            results.filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code)).collect()
-        });
+        let result = manager.context.peers.epochs.send_request(
+            &address,
+            &request,
+            EPOCH_QUERY_VERSION,
+            REPLICA_REQUEST_TIMEOUT,
+            |response| {
+                let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+                results.filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code)).collect()
+            },
+        );
         result.await.unwrap_or_else(|error| {
             tracing::debug!(%node, %error, "failed to query a replica's leader epoch");
             Vec::new()

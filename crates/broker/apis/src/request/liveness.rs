@@ -38,7 +38,7 @@ struct ProbeWaiters {
 impl LivenessProbes {
     /// Registers for the next round of liveness probes that starts after this call. Returns a receiver that fires when
     /// the round ends, and `true` if the caller must start the round itself.
-    fn join(&self) -> (oneshot::Receiver<()>, bool) {
+    fn register_waiter(&self) -> (oneshot::Receiver<()>, bool) {
         let (tx, is_over) = oneshot::channel();
         let mut rounds = self.0.lock();
         rounds.waiters.push(tx);
@@ -46,7 +46,7 @@ impl LivenessProbes {
     }
 
     /// Takes the waiters for the next round, or returns `None` if there are none.
-    fn next(&self) -> Option<Vec<oneshot::Sender<()>>> {
+    fn take_next_waiters(&self) -> Option<Vec<oneshot::Sender<()>>> {
         let mut rounds = self.0.lock();
         rounds.is_running = !rounds.waiters.is_empty();
         rounds.is_running.then(|| std::mem::take(&mut rounds.waiters))
@@ -67,7 +67,7 @@ pub(crate) fn reply_after_probes(
 ) -> Reply {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let (is_over, is_first) = broker.liveness_probes.join();
+        let (is_over, is_first) = broker.liveness_probes.register_waiter();
         if is_first {
             tokio::task::spawn_local(run_probes(Arc::clone(&broker)));
         }
@@ -80,7 +80,7 @@ pub(crate) fn reply_after_probes(
 
 /// Runs probe rounds for as long as requests are waiting.
 async fn run_probes(broker: Arc<Broker>) {
-    while let Some(waiting) = broker.liveness_probes.next() {
+    while let Some(waiting) = broker.liveness_probes.take_next_waiters() {
         let deadline = Instant::now() + FENCING_TIMEOUT;
         while !all_brokers_alive(&broker).await && Instant::now() < deadline {
             tokio::time::sleep(PROBE_INTERVAL).await;

@@ -67,7 +67,7 @@ mod tests {
     use protocol::messages::register_broker_record::RegisterBrokerRecord;
     use test_util::ManualClock;
 
-    fn image(fenced: bool) -> MetadataImage {
+    fn image_with_broker(fenced: bool) -> MetadataImage {
         let mut image = MetadataImage::default();
         let record = RegisterBrokerRecord { broker_id: 1, fenced, ..RegisterBrokerRecord::default() };
         image.apply(&record.into(), &mut MetadataChanges::default());
@@ -78,13 +78,13 @@ mod tests {
     fn fenced_broker_stays_listed_for_one_session_timeout() {
         let clock = Arc::new(ManualClock::default());
         let recently_fenced = RecentlyFencedBrokers::new(Arc::<ManualClock>::clone(&clock), 3_000);
-        recently_fenced.on_metadata_update(&image(true));
+        recently_fenced.on_metadata_update(&image_with_broker(true));
         assert!(!recently_fenced.is_listed(NodeId(1)), "a broker that was never active should not be listed");
-        recently_fenced.on_metadata_update(&image(false));
+        recently_fenced.on_metadata_update(&image_with_broker(false));
         clock.advance(10_000);
-        recently_fenced.on_metadata_update(&image(true));
+        recently_fenced.on_metadata_update(&image_with_broker(true));
         clock.advance(2_999);
-        recently_fenced.on_metadata_update(&image(true));
+        recently_fenced.on_metadata_update(&image_with_broker(true));
         assert!(recently_fenced.is_listed(NodeId(1)));
         clock.advance(1);
         assert!(!recently_fenced.is_listed(NodeId(1)));

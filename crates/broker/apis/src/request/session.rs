@@ -77,7 +77,7 @@ pub struct Session {
     /// certificate maps to no principal.
     rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
-    share_members: Option<Box<coordinator_runtime::share_partitions::Connection>>,
+    share_members: Option<Box<coordinator_runtime::share_partitions::ConnectionShareSessions>>,
     event_loop_state: Rc<EventLoopState>,
 }
 
@@ -149,9 +149,10 @@ impl Session {
     pub fn share_members(
         &mut self,
         coordinators: &Arc<Coordinators>,
-    ) -> &mut coordinator_runtime::share_partitions::Connection {
-        self.share_members
-            .get_or_insert_with(|| Box::new(coordinator_runtime::share_partitions::Connection::new(coordinators)))
+    ) -> &mut coordinator_runtime::share_partitions::ConnectionShareSessions {
+        self.share_members.get_or_insert_with(|| {
+            Box::new(coordinator_runtime::share_partitions::ConnectionShareSessions::new(coordinators))
+        })
     }
 
     /// Returns whether the connection was accepted by a controller listener.
@@ -166,7 +167,7 @@ impl Session {
 
     /// Returns the caller for a request with this client ID. Clients send the same ID with every request, so it is
     /// copied only when it changes.
-    pub(crate) fn caller(&mut self, client_id: Option<&str>, to: ReplyTo) -> Caller {
+    pub(crate) fn caller_for_request(&mut self, client_id: Option<&str>, to: ReplyTo) -> Caller {
         let client_id = client_id.unwrap_or_default();
         if self.identity.client_id != client_id {
             client_id.clone_into(&mut Arc::make_mut(&mut self.identity).client_id);
@@ -192,7 +193,7 @@ mod tests {
         let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
         let shared = EventLoopState::new(Arc::default(), Arc::new(Throttle::new(&config)));
         let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::new(shared));
-        let (first, second) = (session.caller(Some("one"), to), session.caller(None, to));
+        let (first, second) = (session.caller_for_request(Some("one"), to), session.caller_for_request(None, to));
         assert_eq!(first.to_string(), "User:ANONYMOUS (one at 127.0.0.1)");
         assert_eq!(second.to_string(), "User:ANONYMOUS (a client at 127.0.0.1)");
     }

@@ -32,7 +32,7 @@ pub struct Throttle {
 }
 
 /// Builds the quota table from the cluster metadata.
-pub fn table(image: &MetadataImage) -> Table {
+pub fn build_quota_table(image: &MetadataImage) -> Table {
     let mut table = Table::default();
     for entity in image.quota_entities() {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
@@ -54,7 +54,7 @@ impl Throttle {
     /// Applies the quotas in `image`.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         self.is_enabled.store(image.quota_entities().next().is_some(), Ordering::Release);
-        self.meters.lock().set_table(table(image));
+        self.meters.lock().set_table(build_quota_table(image));
     }
 
     /// Returns whether any quota is configured.
@@ -85,7 +85,7 @@ impl Throttle {
         let (user, client_id) = (caller.principal().name, caller.client_id());
         let mut meters = self.meters.lock();
         let wait = meters.mutation_throttle_time(now, user, client_id);
-        let knows = |(key, since): &(ApiKey, i16)| *key == caller.key() && caller.version() >= *since;
+        let knows = |(key, since): &(ApiKey, i16)| *key == caller.api_key() && caller.version() >= *since;
         if !wait.is_zero() && CONTROLLER_MUTATION_APIS.iter().any(knows) {
             let reason = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
             return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, reason));

@@ -85,7 +85,7 @@ impl GroupCoordinator {
     /// Returns the number of groups in each state. Scans every group.
     pub fn count_by_state(&self) -> GroupCounts {
         let mut counts = GroupCounts::default();
-        self.collect_metrics(|groups| groups.count(&mut counts));
+        self.collect_metrics(|groups| groups.add_to_counts(&mut counts));
         counts
     }
 }

@@ -33,7 +33,7 @@ const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
 const MIN_ISR_CHECK_MS: i64 = 250;
 
 /// The shard states reported in metrics.
-pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
+pub(super) const SHARD_STATE_NAMES: [&str; 3] = ["loading", "active", "closed"];
 
 enum ShardState<M: HostedStateMachine> {
     /// The shard is waiting for the coordinator thread to load it. Loading starts no earlier than the given time.
@@ -43,12 +43,12 @@ enum ShardState<M: HostedStateMachine> {
     Closed,
 }
 
-struct Inner<M: HostedStateMachine> {
+struct ShardRuntimeInner<M: HostedStateMachine> {
     state: ShardState<M>,
     pending_requests: BTreeMap<PendingRequestId, ReplyWaiter<M>>,
     next_request_id: u64,
     /// The end offset and append time of each uncommitted batch.
-    uncommitted: VecDeque<(Offset, Monotonic)>,
+    uncommitted_batches: VecDeque<(Offset, Monotonic)>,
     /// The delay before the next reload, ms. It is 0 unless the last append failed.
     reload_backoff_ms: i64,
 }
@@ -74,7 +74,7 @@ pub(super) struct ShardRuntime<M: HostedStateMachine> {
     epoch: LeaderEpoch,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    inner: Mutex<Inner<M>>,
+    inner: Mutex<ShardRuntimeInner<M>>,
     /// The metadata changes not yet applied to the state machine. They have their own lock, so that publishing metadata
     /// never waits for the state machine. When both locks are needed, lock `inner` first.
     pending_metadata: Mutex<PendingMetadataUpdate>,
@@ -91,7 +91,7 @@ fn send_replies<M: HostedStateMachine>(released: ReadyReplies<M>) {
     }
 }
 
-impl<M: HostedStateMachine> Inner<M> {
+impl<M: HostedStateMachine> ShardRuntimeInner<M> {
     /// Fails all pending requests with the same error.
     fn fail_pending(&mut self, error: &ApiError) -> ReadyReplies<M> {
         std::mem::take(&mut self.pending_requests).into_values().map(|waiter| (waiter, Err(error.clone()))).collect()
@@ -99,11 +99,11 @@ impl<M: HostedStateMachine> Inner<M> {
 
     /// Flushes the state machine's counters to the metrics, drops the state machine, and changes the shard's state to
     /// `phase`.
-    fn end(&mut self, phase: ShardState<M>, metrics: &Metrics) {
+    fn unload_state_machine(&mut self, phase: ShardState<M>, metrics: &Metrics) {
         if let ShardState::Open(shard) = &mut self.state {
             shard.run_operation(|machine, _| machine.flush_metrics(metrics));
         }
-        self.uncommitted.clear();
+        self.uncommitted_batches.clear();
         self.state = phase;
     }
 }
@@ -117,12 +117,12 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         action_queue: Arc<PostCommitQueue<M>>,
         image: MetadataImage,
     ) -> Arc<Self> {
-        let (pending_requests, uncommitted) = Default::default();
-        let inner = Inner {
+        let (pending_requests, uncommitted_batches) = Default::default();
+        let inner = ShardRuntimeInner {
             state: ShardState::Loading(Monotonic(0)),
             pending_requests,
             next_request_id: 0,
-            uncommitted,
+            uncommitted_batches,
             reload_backoff_ms: 0,
         };
         let deadline = AtomicU64::new(u64::MAX);
@@ -180,13 +180,13 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         let mut shard = Box::new(Shard::new(factory(&image)));
         match load::replay(&self.partition, &mut shard) {
             Ok(log_end) => {
-                shard.open(now, log_end, self.committed());
-                let elapsed = self.clock.monotonic().since(now.mono);
+                shard.finish_loading(now, log_end, self.committed_offset());
+                let elapsed = self.clock.monotonic().since(now.monotonic);
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(elapsed);
                 let mut inner = self.inner.lock();
                 if matches!(inner.state, ShardState::Loading(_)) {
                     // Read the high watermark again: updates were not delivered while the shard was loading.
-                    shard.on_high_watermark(self.committed());
+                    shard.on_high_watermark(self.committed_offset());
                     inner.state = ShardState::Open(shard);
                 }
                 let released = self.append_and_collect(&mut inner, now);
@@ -247,13 +247,13 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas, because most timers
     /// write a record and each failed write forces the shard to reload.
     pub(super) fn tick(&self, now: Now) {
-        if self.next_deadline().is_none_or(|at| at > now.mono) {
+        if self.next_deadline().is_none_or(|at| at > now.monotonic) {
             return;
         }
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             if self.partition.check_min_isr().is_err() {
-                return self.deadline.store(now.mono.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
+                return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
             }
             shard.tick(now);
             let released = self.append_and_collect(&mut inner, now);
@@ -263,26 +263,26 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     }
 
     /// Appends the staged batches and collects the replies that can be sent.
-    fn append_and_collect(&self, inner: &mut Inner<M>, now: Now) -> ReadyReplies<M> {
+    fn append_and_collect(&self, inner: &mut ShardRuntimeInner<M>, now: Now) -> ReadyReplies<M> {
         let ShardState::Open(shard) = &mut inner.state else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {
             let started = self.clock.monotonic();
-            let appended = self.partition.append_internal(&encode::<M>(&batch, now), now.wall);
+            let appended = self.partition.append_internal(&encode_batch::<M>(&batch, now), now.wall);
             let ended = self.clock.monotonic();
             M::coordinator_metrics(&self.metrics).append_seconds.observe(ended.since(started));
             match appended {
                 Ok(log_end) => {
                     shard.on_appended(log_end);
                     inner.reload_backoff_ms = 0;
-                    if inner.uncommitted.len() < MAX_TIMED_BATCHES {
-                        inner.uncommitted.push_back((log_end, ended));
+                    if inner.uncommitted_batches.len() < MAX_TIMED_BATCHES {
+                        inner.uncommitted_batches.push_back((log_end, ended));
                     }
                 }
                 Err(error) => return self.on_append_failure(inner, now, &error),
             }
-            let high_watermark = self.committed();
+            let high_watermark = self.committed_offset();
             shard.on_high_watermark(high_watermark);
-            self.record_commit_latency(&mut inner.uncommitted, high_watermark);
+            self.record_commit_latency(&mut inner.uncommitted_batches, high_watermark);
         }
         self.deadline.store(shard.next_deadline().map_or(u64::MAX, |at| at.0), Ordering::Release);
         self.action_queue.push(self.partition.tp.partition.0, self.epoch, shard.take_actions());
@@ -297,7 +297,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Returns the offset up to which this shard's records are known to be committed.
     /// The partition learns of a leader change before the shard does. From then on this function returns zero, so no
     /// further request is acknowledged. The pending requests fail when the shard is closed.
-    fn committed(&self) -> Offset {
+    fn committed_offset(&self) -> Offset {
         self.partition.high_watermark_in_epoch(self.epoch).unwrap_or(Offset::ZERO)
     }
 
@@ -309,7 +309,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
 
     /// Handles a failed append. The state machine now contains changes that are not in the log, so it is discarded and
     /// reloaded from the log. Reloads back off while appends keep failing. Waiting requests get a retriable error.
-    fn on_append_failure(&self, inner: &mut Inner<M>, now: Now, error: &ApiError) -> ReadyReplies<M> {
+    fn on_append_failure(&self, inner: &mut ShardRuntimeInner<M>, now: Now, error: &ApiError) -> ReadyReplies<M> {
         // NOT_LEADER_OR_FOLLOWER is expected, because the partition learns of a leader change before the coordinator
         // does. Log it, and repeated failures, only at debug level.
         if error.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
@@ -317,10 +317,13 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         } else {
             tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");
         }
-        let reload_at = now.mono.plus_millis(inner.reload_backoff_ms);
+        let reload_at = now.monotonic.plus_millis(inner.reload_backoff_ms);
         inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
         let is_over = error.code == ErrorCode::KafkaStorageError;
-        inner.end(if is_over { ShardState::Closed } else { ShardState::Loading(reload_at) }, &self.metrics);
+        inner.unload_state_machine(
+            if is_over { ShardState::Closed } else { ShardState::Loading(reload_at) },
+            &self.metrics,
+        );
         self.deadline.store(if is_over { u64::MAX } else { reload_at.0 }, Ordering::Release);
         let code = match error.code {
             ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
@@ -337,17 +340,17 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     }
 
     /// Calls `see` with the state machine and flushes its counters to the metrics. Returns the shard's state (one of
-    /// [`STATES`]) and the number of pending requests.
+    /// [`SHARD_STATE_NAMES`]) and the number of pending requests.
     pub(super) fn collect_metrics(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
         let mut inner = self.inner.lock();
         let state = match &mut inner.state {
-            ShardState::Loading(_) => STATES[0],
+            ShardState::Loading(_) => SHARD_STATE_NAMES[0],
             ShardState::Open(shard) => {
                 shard.run_operation(|machine, _| machine.flush_metrics(&self.metrics));
                 see(shard.machine());
-                STATES[1]
+                SHARD_STATE_NAMES[1]
             }
-            ShardState::Closed => STATES[2],
+            ShardState::Closed => SHARD_STATE_NAMES[2],
         };
         (state, inner.pending_requests.len())
     }
@@ -355,7 +358,7 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
     /// Closes the shard to new requests and fails the pending ones.
     pub(super) fn close(&self, error: &ApiError) {
         let mut inner = self.inner.lock();
-        inner.end(ShardState::Closed, &self.metrics);
+        inner.unload_state_machine(ShardState::Closed, &self.metrics);
         self.deadline.store(u64::MAX, Ordering::Release);
         let released = inner.fail_pending(error);
         drop(inner);
@@ -365,23 +368,23 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
 
 impl<M: HostedStateMachine> HighWatermarkListener for ShardRuntime<M> {
     fn high_watermark(&self, offset: Offset) {
-        let now = Now { mono: self.clock.monotonic(), wall: self.clock.wall() };
+        let now = Now { monotonic: self.clock.monotonic(), wall: self.clock.wall() };
         let mut inner = self.inner.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.on_high_watermark(offset);
-            self.record_commit_latency(&mut inner.uncommitted, offset);
+            self.record_commit_latency(&mut inner.uncommitted_batches, offset);
             let released = self.append_and_collect(&mut inner, now);
             drop(inner);
             send_replies::<M>(released);
         }
     }
 
-    fn failed(&self) {
+    fn on_log_failed(&self) {
         self.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator's log directory has failed"));
     }
 }
 
-fn encode<M: HostedStateMachine>(batch: &StagedBatch<M::Record>, now: Now) -> Vec<u8> {
+fn encode_batch<M: HostedStateMachine>(batch: &StagedBatch<M::Record>, now: Now) -> Vec<u8> {
     let options = match batch.kind {
         BatchKind::Plain => BatchOptions::default(),
         BatchKind::InTransaction((producer_id, producer_epoch)) => {

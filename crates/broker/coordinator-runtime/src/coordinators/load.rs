@@ -68,7 +68,9 @@ fn replay_batch<M: HostedStateMachine>(
                 return ControlFlow::Continue(());
             }
             match M::decode(key, record.value) {
-                Ok(Some(decoded)) => shard.load(&decoded, RecordOrigin::Loaded { offset: record.offset, transaction }),
+                Ok(Some(decoded)) => {
+                    shard.replay_record(&decoded, RecordOrigin::Loaded { offset: record.offset, transaction })
+                }
                 Ok(None) => {}
                 Err(reason) => {
                     first_error = Some(format!("invalid record at offset {}: {reason}", record.offset));

@@ -6,7 +6,7 @@
 
 use super::QueuedAction;
 use crate::Coordinators;
-use coordinator_core::{Transaction, TransactionEnd, TransactionOutcome};
+use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use group_coordinator::Groups;
 use network::{Address, PeerRequest};
 use parking_lot::Mutex;
@@ -61,7 +61,7 @@ impl LocalMarkerWrites {
     pub fn start(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> LocalMarkerWrites {
         let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
-            match write(coordinators, marker, signal) {
+            match write_marker(coordinators, marker, signal) {
                 Ok(Some(waits)) => writing.open.push((at, waits)),
                 Ok(None) => {}
                 Err(error) => writing.codes[at] = error.code,
@@ -73,7 +73,7 @@ impl LocalMarkerWrites {
     /// Returns whether every marker has been committed or has failed. If some are still pending, `signal` is notified
     /// when their state may have changed.
     pub fn poll_complete(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
-        signal.wake_after(self.open.len());
+        signal.wake_after_notifications(self.open.len());
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
             let outcome = match waits {
@@ -98,13 +98,13 @@ impl LocalMarkerWrites {
     }
 
     /// Returns the result for each marker, in order; REQUEST_TIMED_OUT for those still pending.
-    pub fn codes(mut self) -> Vec<ErrorCode> {
+    pub fn into_error_codes(mut self) -> Vec<ErrorCode> {
         self.open.iter().for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
         self.codes
     }
 }
 
-fn write(
+fn write_marker(
     coordinators: &Coordinators,
     marker: &Marker,
     signal: &Arc<Signal>,
@@ -132,7 +132,7 @@ fn write(
 struct MarkerTransaction {
     index: i32,
     id: TransactionalId,
-    transaction: Transaction,
+    transaction: ProducerIdAndEpoch,
 }
 
 impl MarkerTransaction {
@@ -192,7 +192,7 @@ pub fn run_once(coordinators: &Arc<Coordinators>) {
     let done: Vec<InFlightTxnMarkers> = open.extract_if(.., is_done).collect();
     drop((open, group));
     for InFlightTxnMarkers { transaction, partitions, writes, .. } in done {
-        let codes = writes.codes().into_iter();
+        let codes = writes.into_error_codes().into_iter();
         transaction
             .report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
     }
@@ -229,7 +229,7 @@ fn dispatch_markers(
         }
     }
     for (node, topics) in others {
-        elsewhere.entry(node).or_default().push((txn.clone(), marker(end, markers.version, topics)));
+        elsewhere.entry(node).or_default().push((txn.clone(), build_writable_marker(end, markers.version, topics)));
     }
     if !settled.is_empty() {
         txn.report(coordinators, settled.into_iter());
@@ -273,7 +273,11 @@ fn write_local(
     InFlightTxnMarkers { transaction, partitions, writes, signal, needs_poll }
 }
 
-fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>>) -> WritableTxnMarker<'static> {
+fn build_writable_marker(
+    end: TransactionEnd,
+    version: i16,
+    topics: BTreeMap<Box<str>, Vec<i32>>,
+) -> WritableTxnMarker<'static> {
     let topics = topics.into_iter().map(|(name, partition_indexes)| WritableTxnMarkerTopic {
         name: Cow::Owned(name.into()),
         partition_indexes,

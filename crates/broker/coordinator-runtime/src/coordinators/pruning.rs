@@ -23,19 +23,19 @@ struct PendingPrune {
 }
 
 #[derive(Default)]
-struct State {
+struct PruneSchedule {
     next_check: Option<Monotonic>,
     pending: Vec<PendingPrune>,
 }
 
 /// The pruning state of all shards on this node.
 #[derive(Default)]
-pub struct StatePruning(Mutex<State>);
+pub struct StatePruning(Mutex<PruneSchedule>);
 
 impl StatePruning {
     /// Prunes the logs that are ready. Returns when the coordinator thread should call this again.
     pub fn run_once(&self, coordinators: &Coordinators) -> Option<Monotonic> {
-        let indexes = coordinators.share_states.indexes();
+        let indexes = coordinators.share_states.shard_indexes();
         if indexes.is_empty() {
             return None;
         }
@@ -44,7 +44,7 @@ impl StatePruning {
         state.pending.retain_mut(|prune| match prune.write_result.try_recv() {
             Err(TryRecvError::Empty) => true,
             Ok(Ok(_)) => {
-                delete(coordinators, prune);
+                delete_pruned_records(coordinators, prune);
                 false
             }
             // The shard has moved to another node, and the new leader will prune the log.
@@ -79,11 +79,11 @@ fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> 
     Some(PendingPrune { index, end: prune_offset?, write_result })
 }
 
-fn delete(coordinators: &Coordinators, prune: &PendingPrune) {
+fn delete_pruned_records(coordinators: &Coordinators, prune: &PendingPrune) {
     let deleted =
         coordinators.replica_manager.partition_by_name(ShareStates::TOPIC, prune.index).and_then(|partition| {
             partition.delete_records(Some(prune.end))?;
-            Ok(partition.dir())
+            Ok(partition.log_dir_index())
         });
     match deleted {
         // Do not wait for the new log start offset to be persisted. If any old records remain, the next prune deletes

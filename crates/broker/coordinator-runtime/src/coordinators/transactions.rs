@@ -24,7 +24,7 @@ impl HostedStateMachine for Transactions {
     }
 
     fn on_metadata(&mut self, _: Now, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {
-        self.set_version(image.feature(TRANSACTION_VERSION));
+        self.set_version(image.feature_level(TRANSACTION_VERSION));
     }
 
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics {
@@ -51,7 +51,8 @@ impl TransactionCoordinator {
         settings: Settings,
         driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
-        let factory = move |image: &MetadataImage| Transactions::new(settings, image.feature(TRANSACTION_VERSION));
+        let factory =
+            move |image: &MetadataImage| Transactions::new(settings, image.feature_level(TRANSACTION_VERSION));
         Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 

@@ -12,7 +12,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// Wakes the coordinator thread for deadlines and new work.
 #[derive(Default)]
 pub struct CoordinatorWaker {
-    state: Mutex<State>,
+    state: Mutex<WakerState>,
     wakeup: Condvar,
     /// When the coordinator thread will next wake up. The value is `u64::MAX` while the thread is running, so that any
     /// deadline set during an iteration triggers another iteration.
@@ -20,7 +20,7 @@ pub struct CoordinatorWaker {
 }
 
 #[derive(Default)]
-struct State {
+struct WakerState {
     has_work: bool,
     is_closing: bool,
 }

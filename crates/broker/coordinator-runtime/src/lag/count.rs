@@ -5,16 +5,16 @@ use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
 use crate::share_partitions::persister;
 use consumer_lag::lag_request::OFFSETS_MAX;
-use consumer_lag::{Count, LagRequest, LagResponse, Log};
+use consumer_lag::{LagRequest, LagResponse, LogOffsets, PartitionLag};
 use group_coordinator::GroupLagView;
-use group_coordinator::rebalance_history::Owners;
+use group_coordinator::rebalance_history::PartitionOwners;
 use network::{PeerRequest, ResponseBody};
 use node_context::YieldBudget;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
 use protocol::wire::{Decode, Reader, UnknownTags};
-use share_coordinator::Key;
+use share_coordinator::SharePartitionKey;
 use share_coordinator::coordinator::Reply as Said;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,10 +24,10 @@ use tokio::sync::oneshot;
 use types::{NodeId, Uuid};
 
 /// The timeout for a lag query to another node. It is well below Prometheus' default scrape timeout of 10 seconds.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const LAG_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A ListOffsets version that identifies topics by name.
-const VERSION: i16 = 9;
-const CONSUMER: i32 = -1;
+const LIST_OFFSETS_VERSION: i16 = 9;
+const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 const LATEST_TIMESTAMP: i64 = -1;
 /// Sentinel for no committed offset: lag is counted from the log start offset.
@@ -50,13 +50,13 @@ pub struct GroupPartitionLag {
     /// The number of records after the start offset that a share group has completed.
     completed_records: u64,
     /// The state of the partition's log, if its leader has reported it.
-    pub log: Option<Log>,
+    pub log: Option<LogOffsets>,
     /// The lag.
-    pub count: Count,
+    pub count: PartitionLag,
 }
 
 /// Returns the groups that this node coordinates and that match `filter`, sorted by ID.
-pub fn groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec<(Arc<str>, GroupLagView)> {
+pub fn matching_groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec<(Arc<str>, GroupLagView)> {
     let mut found = Vec::new();
     coordinators.groups.for_each_shard(|_, groups| {
         let filter = groups.ids().filter(|id| filter(id));
@@ -67,7 +67,7 @@ pub fn groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec
 }
 
 /// Returns a group that this node coordinates, and the member assigned to each partition.
-pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(GroupLagView, Owners)> {
+pub(super) fn group_with_owners(coordinators: &Coordinators, id: &str) -> Option<(GroupLagView, PartitionOwners)> {
     let index = GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
     let mut found = None;
     coordinators
@@ -91,14 +91,18 @@ pub fn consumed_partitions<'a>(
             is_share: reading.group_type == "share",
             completed_records: 0,
             log: None,
-            count: Count::UNREACHABLE,
+            count: PartitionLag::UNREACHABLE,
         })
     })
 }
 
-/// Computes the lag of every entry in `entries`. Setting `exact_timestamp` gives exact record timestamps but takes
+/// Computes the lag of every entry in `entries`. Setting `needs_exact_timestamp` gives exact record timestamps but takes
 /// longer, so use it only when describing a single group.
-pub async fn count(coordinators: &Arc<Coordinators>, entries: &mut [GroupPartitionLag], exact_timestamp: bool) {
+pub async fn compute_lag(
+    coordinators: &Arc<Coordinators>,
+    entries: &mut [GroupPartitionLag],
+    needs_exact_timestamp: bool,
+) {
     for entry in entries.iter_mut().filter(|entry| entry.is_share) {
         fetch_share_position(coordinators, entry).await;
     }
@@ -115,7 +119,8 @@ pub async fn count(coordinators: &Arc<Coordinators>, entries: &mut [GroupPartiti
                 let result = local_results.entry((entry.id, entry.partition, offset)).or_insert_with(|| {
                     let partition = coordinators.replica_manager.partitions.get(entry.id, entry.partition)?;
                     // This fails if the leader has just changed. The partition is then reported as unreachable.
-                    leader::handle_lag_query(&partition, &LagRequest { exact_timestamp, offsets: vec![offset] }).ok()
+                    leader::handle_lag_query(&partition, &LagRequest { needs_exact_timestamp, offsets: vec![offset] })
+                        .ok()
                 });
                 result.iter().for_each(|result| entry.apply_response(result, 0));
             }
@@ -123,19 +128,24 @@ pub async fn count(coordinators: &Arc<Coordinators>, entries: &mut [GroupPartiti
             Some(_) | None => {}
         }
     }
-    query_leaders(coordinators, elsewhere, exact_timestamp).await;
+    query_leaders(coordinators, elsewhere, needs_exact_timestamp).await;
 }
 
 impl GroupPartitionLag {
     fn apply_response(&mut self, result: &LagResponse, at: usize) {
         self.log = Some(result.log);
-        self.count = consumer_lag::count(self.committed, &result.log, result.readable.get(at), self.completed_records);
+        self.count = consumer_lag::compute_partition_lag(
+            self.committed,
+            &result.log,
+            result.readable_records.get(at),
+            self.completed_records,
+        );
     }
 }
 
 /// Fetches a share group's position: its first unfinished record, and how many later records are complete.
 async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut GroupPartitionLag) {
-    let key = Key { group: Arc::clone(&entry.group), topic: entry.id, partition: entry.partition };
+    let key = SharePartitionKey { group: Arc::clone(&entry.group), topic: entry.id, partition: entry.partition };
     match persister::read_summary(coordinators, &key).await {
         Ok(Said::Summary(summary)) if summary.start >= 0 => {
             entry.committed = Some(summary.start);
@@ -170,7 +180,7 @@ async fn query_leaders(
                     left.entry(leader).or_default().push(entry);
                 }
             }
-            if let Some(result) = send(coordinators, leader, &queries, is_exact) {
+            if let Some(result) = send_list_offsets(coordinators, leader, &queries, is_exact) {
                 responses.push((leader, queries, result));
             }
         }
@@ -190,16 +200,16 @@ async fn query_leaders(
 type PendingPeerResponse = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
 
 /// Sends the ListOffsets request. Returns `None` if the leader's address is unknown.
-fn send(
+fn send_list_offsets(
     coordinators: &Coordinators,
     leader: NodeId,
     queries: &LagQueriesByPartition<'_>,
-    exact_timestamp: bool,
+    needs_exact_timestamp: bool,
 ) -> Option<PendingPeerResponse> {
     let address = coordinators.context.broker_address(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
     for ((topic, partition), offsets) in queries {
-        let question = LagRequest { exact_timestamp, offsets: offsets.keys().copied().collect() };
+        let question = LagRequest { needs_exact_timestamp, offsets: offsets.keys().copied().collect() };
         let partition = ListOffsetsPartition {
             partition_index: *partition,
             timestamp: LATEST_TIMESTAMP,
@@ -216,13 +226,13 @@ fn send(
         }
     }
     let request = ListOffsetsRequest {
-        replica_id: CONSUMER,
+        replica_id: CONSUMER_REPLICA_ID,
         isolation_level: READ_COMMITTED,
         topics,
         ..ListOffsetsRequest::default()
     };
-    let outbound =
-        PeerRequest::new(&request, VERSION, TIMEOUT).expect("the request should be encodable in this version");
+    let outbound = PeerRequest::new(&request, LIST_OFFSETS_VERSION, LAG_QUERY_TIMEOUT)
+        .expect("the request should be encodable in this version");
     let (tx, rx) = oneshot::channel();
     // The receiver may have been dropped.
     coordinators.context.peers.metrics_queries.send(&address, outbound, Box::new(|outcome| drop(tx.send(outcome))));
@@ -232,14 +242,16 @@ fn send(
 /// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the
 /// lag.
 fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
-    let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), VERSION) else { return };
+    let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), LIST_OFFSETS_VERSION) else { return };
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();
         for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
             let Some(offsets) = queries.remove(&(Arc::clone(&name), one.partition_index)) else { continue };
             let reported = one.unknown_tags.get(GROUP_LAG).and_then(LagResponse::decode);
-            let only_end =
-                || LagResponse { log: Log { start: 0, stable_end: one.offset, end: one.offset }, readable: Vec::new() };
+            let only_end = || LagResponse {
+                log: LogOffsets { start: 0, stable_end: one.offset, end: one.offset },
+                readable_records: Vec::new(),
+            };
             let result = reported.unwrap_or_else(only_end);
             for (at, entries) in offsets.into_values().enumerate() {
                 entries.into_iter().for_each(|entry| entry.apply_response(&result, at));

@@ -50,39 +50,40 @@ impl LagReportOptions {
 }
 
 /// Returns a group's latest sample, limited to the topics the caller may describe, or `None` if there is no sample yet.
-pub fn listed(coordinators: &Coordinators, may_know: DescribeFilter<'_>, group: &str) -> Option<Vec<u8>> {
-    let report = coordinators.lag_histories.with_history(group, |history| report::listed(history, &may_know)).flatten();
+pub fn encode_latest_sample(coordinators: &Coordinators, may_know: DescribeFilter<'_>, group: &str) -> Option<Vec<u8>> {
+    let report =
+        coordinators.lag_histories.with_history(group, |history| report::summary_report(history, &may_know)).flatten();
     report.map(|report| report.to_string().into_bytes())
 }
 
 /// Returns a group's current lag, with its history if `options` requests it, or `None` if this node no longer
 /// coordinates the group. Topics that the caller may not describe are omitted.
-pub async fn described(
+pub async fn encode_current_lag(
     coordinators: &Arc<Coordinators>,
     may_know: DescribeFilter<'_>,
     group: &str,
     options: &[u8],
 ) -> Option<Vec<u8>> {
     let report = match LagReportOptions::parse(options) {
-        Ok(options) => describe(coordinators, may_know, group, &options).await?,
+        Ok(options) => build_lag_report(coordinators, may_know, group, &options).await?,
         Err(reason) => json!({"error": reason}),
     };
     Some(report.to_string().into_bytes())
 }
 
-async fn describe(
+async fn build_lag_report(
     coordinators: &Arc<Coordinators>,
     may_know: DescribeFilter<'_>,
     group: &str,
     options: &LagReportOptions,
 ) -> Option<Value> {
-    let (mut reading, owners) = count::group(coordinators, group)?;
+    let (mut reading, owners) = count::group_with_owners(coordinators, group)?;
     let all = reading.topics.len();
     reading.topics.retain(|topic| may_know(&topic.name));
     let hidden = all - reading.topics.len();
     let id: Arc<str> = group.into();
     let mut counted: Vec<count::GroupPartitionLag> = count::consumed_partitions(&id, &reading).collect();
-    count::count(coordinators, &mut counted, true).await;
+    count::compute_lag(coordinators, &mut counted, true).await;
     let partitions: Vec<PartitionLagEntry<'_>> = counted
         .iter()
         .map(|lag| PartitionLagEntry {
@@ -95,7 +96,8 @@ async fn describe(
         })
         .collect();
     let now = coordinators.context.clock.wall();
-    let cached = coordinators.lag_histories.with_history(group, |history| (history.trend(), history.open().to_vec()));
+    let cached =
+        coordinators.lag_histories.with_history(group, |history| (history.trend(), history.open_chunks().to_vec()));
     let (trend, mut chunks) = cached.unwrap_or_else(|| (Trend::from_samples(std::iter::empty()), Vec::new()));
     let mut history = Vec::new();
     if options.history_ms > 0 {
@@ -104,7 +106,7 @@ async fn describe(
         history.retain(|series| may_know(&series.topic));
     }
     let trend = if hidden == 0 { trend } else { Trend::from_samples(std::iter::empty()) };
-    let mut report = report::described(now, &partitions, &trend, &history);
+    let mut report = report::detailed_report(now, &partitions, &trend, &history);
     if hidden > 0 {
         // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
         // silently, so a user who resets "all" offsets misses some without knowing.
@@ -124,7 +126,7 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chu
     let mut see = |key: &[u8], value: Option<&[u8]>| {
         // Check the end of the key before decoding the record, because most records belong to other groups.
         if key.ends_with(group.as_bytes())
-            && let Some((_, chunk)) = Chunk::read(key, value).filter(|(chunk_group, _)| *chunk_group == group)
+            && let Some((_, chunk)) = Chunk::decode_record(key, value).filter(|(chunk_group, _)| *chunk_group == group)
         {
             found.insert(key.to_vec(), chunk);
         }

@@ -36,7 +36,7 @@ const MAX_ABORTED_LOOKUP_OFFSETS: i64 = 100_000;
 /// Fails if another node is the leader.
 pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Result<LagResponse, ApiError> {
     let log = partition.readable_range()?;
-    let budget = if question.exact_timestamp { EXACT_BUDGET } else { QUICK_BUDGET };
+    let budget = if question.needs_exact_timestamp { EXACT_BUDGET } else { QUICK_BUDGET };
     let readable = question.offsets.iter().map(|offset| {
         let from = consumer_lag::count::next_read_offset(Some(*offset), &log);
         if from >= log.stable_end {
@@ -45,7 +45,7 @@ pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Re
             scan_records(partition, from, log.stable_end, budget)
         }
     });
-    Ok(LagResponse { log, readable: readable.collect() })
+    Ok(LagResponse { log, readable_records: readable.collect() })
 }
 
 /// Scans the batches from offset `from` to `end`, within `budget`, and counts their records. For any part of the range
@@ -59,7 +59,7 @@ fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScan
     let with_aborted = end - from <= MAX_ABORTED_LOOKUP_OFFSETS;
     while reads > 0 && !walk.is_done() {
         let request = ReadRequest {
-            offset: Offset(walk.next()),
+            offset: Offset(walk.next_offset()),
             bytes_max: MAX_SCANNED_BYTES,
             min_one_batch: true,
             isolation: if with_aborted { Isolation::ReadCommitted } else { Isolation::ReadUncommitted },

@@ -5,7 +5,7 @@
 use crate::Coordinators;
 use crate::coordinators::HostedStateMachine;
 use crate::error::InternalTopicError;
-use consumer_lag::Record;
+use consumer_lag::LagHistoryRecord;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use node_context::YieldBudget;
@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use types::{ErrorCode, NodeId, Offset};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// API versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
@@ -49,7 +49,7 @@ pub(super) fn topic_exists(image: &MetadataImage) -> bool {
 
 /// Creates the topic with the same partition count and replica assignment as `__consumer_offsets`, so that a group's
 /// coordinator usually leads both partitions.
-pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
+pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
     let image = coordinators.context.image();
     let Some(offsets) = image.topics().by_name(Groups::TOPIC) else { return Ok(()) };
     let assignment =
@@ -72,7 +72,7 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTo
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let result = coordinators.context.controller.send_request(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
+    let result = coordinators.context.controller.send_request(CREATE_TOPICS_VERSION, &request, REQUEST_TIMEOUT).await;
     let response = result.map_err(|error| error.to_string())?;
     let Some(topic) = response.topics.first() else { return Err("the controller returned an empty response".into()) };
     match ErrorCode::from_code(topic.error_code) {
@@ -91,12 +91,12 @@ fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
 pub(super) async fn write(
     coordinators: &Coordinators,
     index: i32,
-    records: &[Record],
+    records: &[LagHistoryRecord],
 ) -> Result<(), InternalTopicError> {
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
-        let mut fits = |record: &Record| {
+        let mut fits = |record: &LagHistoryRecord| {
             let has_capacity = bytes < BATCH_BYTES;
             bytes += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
             has_capacity
@@ -108,11 +108,11 @@ pub(super) async fn write(
     Ok(())
 }
 
-fn encode_batch(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
+fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Vec<u8> {
     let compression = Compression { codec: Codec::Zstd, level: None };
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     let timestamp = coordinators.context.clock.wall();
-    for Record { key, value } in records {
+    for LagHistoryRecord { key, value } in records {
         batch.append(&NewRecord { timestamp, key: Some(key), value: value.as_deref(), ..NewRecord::default() });
     }
     batch.build()
@@ -135,7 +135,7 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
         &address,
         &request,
         PRODUCE_VERSION,
-        TIMEOUT,
+        REQUEST_TIMEOUT,
         |response| {
             let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
             results.next().map(|one| one.error_code)
@@ -202,7 +202,7 @@ async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
         &address,
         &request,
         FETCH_VERSION,
-        TIMEOUT,
+        REQUEST_TIMEOUT,
         |response| {
             let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
             results.next().map(|one| {

@@ -8,7 +8,7 @@ use super::count::GroupPartitionLag;
 use super::{count, log};
 use crate::Coordinators;
 use consumer_lag::history::{MINUTE_MS, tombstones};
-use consumer_lag::{Chunk, Count, GroupHistory, Record};
+use consumer_lag::{Chunk, GroupHistory, LagHistoryRecord, PartitionLag};
 use group_coordinator::GroupLagView;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,18 +35,18 @@ const STAGGER_WINDOW_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
 #[derive(Default)]
-pub struct GroupLagHistories(Mutex<State>);
+pub struct GroupLagHistories(Mutex<SamplerState>);
 
 #[derive(Default)]
-struct State {
+struct SamplerState {
     /// The shards of `__consumer_offsets` on this node.
-    shards: BTreeMap<i32, Shard>,
+    shards: BTreeMap<i32, ShardLagHistories>,
     /// The records waiting to be written, each with its partition.
-    buffered_records: VecDeque<(i32, Record)>,
+    buffered_records: VecDeque<(i32, LagHistoryRecord)>,
 }
 
 #[derive(Default)]
-struct Shard {
+struct ShardLagHistories {
     groups: BTreeMap<Arc<str>, GroupHistory>,
     /// Whether the shard's stored lag history has been loaded. Its groups are not sampled until then.
     is_read: bool,
@@ -84,8 +84,8 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
     // Flush only if the history topic already exists. It is not worth creating the topic during shutdown for a few
     // minutes of history.
     if log::topic_exists(&coordinators.context.image()) {
-        coordinators.lag_histories.0.lock().close(|_| true);
-        if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
+        coordinators.lag_histories.0.lock().close_shards(|_| true);
+        if tokio::time::timeout(FLUSH_MAX, write_buffered_records(&coordinators)).await.is_err() {
             tracing::warn!("timed out writing the last minutes of group lag history during shutdown");
         }
     }
@@ -100,8 +100,8 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
     }
     let mut entries: Vec<GroupPartitionLag> =
         due.iter().flat_map(|due| count::consumed_partitions(&due.id, &due.lag_view)).collect();
-    count::count(coordinators, &mut entries, false).await;
-    let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<Count>>> = BTreeMap::new();
+    count::compute_lag(coordinators, &mut entries, false).await;
+    let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<PartitionLag>>> = BTreeMap::new();
     for entry in entries {
         counts.entry(entry.group).or_default().entry(entry.topic).or_default().push(entry.count);
     }
@@ -109,7 +109,7 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
         let mut state = coordinators.lag_histories.0.lock();
         due.iter().for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
     }
-    write(coordinators).await;
+    write_buffered_records(coordinators).await;
 }
 
 /// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
@@ -121,7 +121,7 @@ fn last_sample_time(id: &str, now: Timestamp) -> i64 {
     (now.0 - offset_ms).div_euclid(MINUTE_MS) * MINUTE_MS + offset_ms
 }
 
-impl State {
+impl SamplerState {
     /// Returns the groups that are due for a lag sample, and the shards whose stored history must be loaded. Also stops
     /// tracking the groups and shards that are no longer on this node.
     fn find_due(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
@@ -145,27 +145,27 @@ impl State {
                 }
             }
         });
-        self.close(|index| !local_groups.contains(&index));
+        self.close_shards(|index| !local_groups.contains(&index));
         let unread = self.shards.iter().filter(|(_, shard)| !shard.is_read).map(|(index, _)| *index);
         (due, unread.collect())
     }
 
     /// Stops tracking the shards for which `is_over` returns true, and queues the unwritten history of their groups for
     /// writing.
-    fn close(&mut self, is_over: impl Fn(i32) -> bool) {
+    fn close_shards(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
-                self.buffered_records.extend(history.open().iter().map(|chunk| (index, chunk.record(&id))));
+                self.buffered_records.extend(history.open_chunks().iter().map(|chunk| (index, chunk.to_record(&id))));
             }
         }
     }
 
-    fn sample(&mut self, due: &GroupToSample, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) {
+    fn sample(&mut self, due: &GroupToSample, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>) {
         // Until the log has been read, a sample would overwrite the stored history.
         let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
         let chunks = history.record_sample(now, topics);
-        self.buffered_records.extend(chunks.iter().map(|chunk| (due.shard, chunk.record(&due.id))));
+        self.buffered_records.extend(chunks.iter().map(|chunk| (due.shard, chunk.to_record(&due.id))));
     }
 }
 
@@ -188,21 +188,21 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     }
     let mut chunks: BTreeMap<&str, Vec<Chunk>> = BTreeMap::new();
     for (key, value) in records.iter().filter(|(_, value)| value.is_some()) {
-        if let Some((group, chunk)) = Chunk::read(key, value.as_deref()) {
+        if let Some((group, chunk)) = Chunk::decode_record(key, value.as_deref()) {
             chunks.entry(group).or_default().extend(chunk.filter(|chunk| chunk.is_recent(now)));
         }
     }
     let mut known: Option<BTreeSet<Arc<str>>> = None;
     coordinators.groups.with_shard(index, |groups| known = Some(groups.ids().cloned().collect()));
     let mut state = coordinators.lag_histories.0.lock();
-    let State { shards, buffered_records } = &mut *state;
+    let SamplerState { shards, buffered_records } = &mut *state;
     // If the shard moved to another node while its history was being read, its list of groups is unavailable. Return
     // early, so that the groups are not mistaken for deleted ones.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
     shard.is_read = true;
     for (id, chunks) in chunks {
         match known.get(id) {
-            Some(id) => shard.groups.entry(Arc::clone(id)).or_default().resume(&chunks, now),
+            Some(id) => shard.groups.entry(Arc::clone(id)).or_default().restore_from_chunks(&chunks, now),
             // The group was deleted while no node was sampling it.
             None => buffered_records.extend(tombstones(id).map(|record| (index, record))),
         }
@@ -210,7 +210,7 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
 }
 
 /// Writes the pending records. Those that a partition rejects are retried in the next iteration.
-async fn write(coordinators: &Coordinators) {
+async fn write_buffered_records(coordinators: &Coordinators) {
     let unwritten = std::mem::take(&mut coordinators.lag_histories.0.lock().buffered_records);
     if unwritten.is_empty() {
         return;
@@ -221,11 +221,11 @@ async fn write(coordinators: &Coordinators) {
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
-        if let Err(reason) = log::create(coordinators).await {
+        if let Err(reason) = log::create_history_topic(coordinators).await {
             tracing::warn!(%reason, "failed to create the group lag history topic");
         }
     }
-    let mut by_shard: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
+    let mut by_shard: BTreeMap<i32, Vec<LagHistoryRecord>> = BTreeMap::new();
     unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
         if let Err(reason) = log::write(coordinators, shard, &records).await {

@@ -7,13 +7,13 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 /// The share sessions of one connection.
-pub struct Connection {
+pub struct ConnectionShareSessions {
     coordinators: Weak<Coordinators>,
     connection_id: u64,
     members: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
-impl Connection {
+impl ConnectionShareSessions {
     /// Creates the state of a connection without share sessions.
     pub fn new(coordinators: &Arc<Coordinators>) -> Self {
         Self {
@@ -35,7 +35,7 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
         let Some(coordinators) = self.coordinators.upgrade() else { return };
         for (group, member) in &self.members {
@@ -44,7 +44,7 @@ impl Drop for Connection {
     }
 }
 
-impl fmt::Debug for Connection {
+impl fmt::Debug for ConnectionShareSessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection").field("number", &self.connection_id).field("members", &self.members).finish()
     }

@@ -27,8 +27,8 @@ use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, 
 
 /// The Produce version used for dead-letter writes. It identifies topics by name and does not implicitly add partitions
 /// to a transaction.
-const VERSION: i16 = 11;
-const TIMEOUT: Duration = Duration::from_secs(10);
+const PRODUCE_VERSION: i16 = 11;
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of write attempts while the dead-letter topic's leader is changing.
 const MAX_ATTEMPTS: u32 = 10;
 const RETRY_BACKOFF_MS: i64 = 1000;
@@ -43,7 +43,7 @@ const HEADER_BYTES: usize = 1024;
 
 /// A group's dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct DeadLetterTarget {
     pub topic: Arc<str>,
     /// Whether dead-letter records include the original key and value.
     pub(crate) copies_payload: bool,
@@ -142,7 +142,7 @@ impl PendingDeadLetter {
             return self.abandon(coordinators, &reason);
         }
         let Some((index, leader)) = self.destination(&image, &target.topic) else { return self.retry(coordinators) };
-        let batch = self.batch(coordinators, &image, &target);
+        let batch = self.build_batch(coordinators, &image, &target);
         if leader != coordinators.context.node_id {
             return self.send(coordinators, leader, &target.topic, index, batch);
         }
@@ -155,7 +155,12 @@ impl PendingDeadLetter {
 
     /// Checks that the user who configured the dead-letter topic may write to it. If records are copied into it, also
     /// checks that the user may read the source topic.
-    fn authorize(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Result<(), String> {
+    fn authorize(
+        &self,
+        coordinators: &Coordinators,
+        image: &MetadataImage,
+        target: &DeadLetterTarget,
+    ) -> Result<(), String> {
         let Some(author) = DeadLetterAuthor::for_group(image, &self.share_partition.key.group) else { return Ok(()) };
         let principal = Principal::parse(&author.principal)
             .ok_or("the user who configured the group's dead-letter topic is not a valid principal")?;
@@ -183,7 +188,7 @@ impl PendingDeadLetter {
         let partition = PartitionProduceData { index, records: Records::Bytes(batch.into()), ..Default::default() };
         let topic = TopicProduceData { name: topic.into(), partition_data: vec![partition], ..Default::default() };
         let request = ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
-        let outbound = match PeerRequest::new(&request, VERSION, TIMEOUT) {
+        let outbound = match PeerRequest::new(&request, PRODUCE_VERSION, PRODUCE_TIMEOUT) {
             Ok(outbound) => outbound,
             Err(error) => return self.abandon(coordinators, &error.to_string()),
         };
@@ -230,7 +235,7 @@ impl PendingDeadLetter {
         }
     }
 
-    fn batch(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Vec<u8> {
+    fn build_batch(&self, coordinators: &Coordinators, image: &MetadataImage, target: &DeadLetterTarget) -> Vec<u8> {
         let (key, dead) = (&self.share_partition.key, &self.range);
         let mut copied = if target.copies_payload { self.read_payloads(coordinators) } else { BTreeMap::new() };
         let source = image
@@ -266,7 +271,7 @@ impl PendingDeadLetter {
         let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.range.first, Vec::new());
         let mut left = coordinators.context.config.request_bytes_max / 2;
         while at <= self.range.last {
-            let Some(bytes) = self.read(at) else { break };
+            let Some(bytes) = self.read_source_batches(at) else { break };
             let mut rest = &*bytes;
             let before = at;
             while let Ok((batch, after)) = BatchView::parse(rest) {
@@ -292,7 +297,7 @@ impl PendingDeadLetter {
         copied
     }
 
-    fn read(&self, from: i64) -> Option<Vec<u8>> {
+    fn read_source_batches(&self, from: i64) -> Option<Vec<u8>> {
         let read = self.share_partition.partition.read(&ReadRequest {
             offset: Offset(from),
             bytes_max: 1 << 20,
@@ -341,7 +346,11 @@ impl PendingDeadLetter {
         let buried =
             self.share_partition.with_state(coordinators, |share| (share.archive_dead_letters(&self.range), true));
         if let Some(write) = buried.ok().flatten().flatten() {
-            persister::send(coordinators, &self.share_partition.key, self.share_partition.to_state_write(&write));
+            persister::send_update_detached(
+                coordinators,
+                &self.share_partition.key,
+                self.share_partition.to_state_write(&write),
+            );
         }
         coordinators.share_partitions.evict_if_unused(coordinators, &self.share_partition);
     }
@@ -365,7 +374,7 @@ fn append(
 }
 
 fn parse_error_code(body: &[u8]) -> ErrorCode {
-    let Ok(response) = ProduceResponse::decode(&mut Reader::new(body), VERSION) else {
+    let Ok(response) = ProduceResponse::decode(&mut Reader::new(body), PRODUCE_VERSION) else {
         return ErrorCode::UnknownServerError;
     };
     let mut codes = response.responses.iter().flat_map(|topic| &topic.partition_responses).map(|one| one.error_code);

@@ -7,7 +7,7 @@ use crate::Coordinators;
 use parking_lot::Mutex;
 use partition::partition::{Partition, Signal};
 use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
-use share_coordinator::{Key, SharePartition, StateUpdate, Write};
+use share_coordinator::{SharePartition, SharePartitionKey, StateUpdate, StateWrite};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Timestamp};
@@ -20,14 +20,14 @@ enum LoadState {
     Closed(ApiError),
 }
 
-struct State {
+struct HostedState {
     state: LoadState,
     state_epoch: i32,
     /// The requests waiting for records to be released.
     waiters: Vec<Arc<Signal>>,
 }
 
-impl State {
+impl HostedState {
     fn wake_waiters(&mut self) {
         self.waiters.drain(..).for_each(|signal| signal.notify_one());
     }
@@ -36,19 +36,19 @@ impl State {
 /// One share group's state for one partition.
 pub struct HostedSharePartition {
     /// The group and the topic partition.
-    pub key: Key,
+    pub key: SharePartitionKey,
     /// The underlying partition.
     pub partition: Arc<Partition>,
     /// The leader epoch in which this node leads the partition.
     pub epoch: LeaderEpoch,
-    state: Mutex<State>,
+    state: Mutex<HostedState>,
     /// The earliest time a lock may expire; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
 impl HostedSharePartition {
-    pub(super) fn new(key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) -> Self {
-        let state = State { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
+    pub(super) fn new(key: SharePartitionKey, partition: Arc<Partition>, epoch: LeaderEpoch) -> Self {
+        let state = HostedState { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
         Self { key, partition, epoch, state: Mutex::new(state), deadline: AtomicU64::new(u64::MAX) }
     }
 
@@ -62,7 +62,7 @@ impl HostedSharePartition {
     }
 
     /// Returns the earliest time a lock may expire.
-    pub(super) fn deadline(&self) -> Option<Monotonic> {
+    pub(super) fn next_lock_expiry(&self) -> Option<Monotonic> {
         Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
@@ -121,7 +121,7 @@ impl HostedSharePartition {
         state.wake_waiters();
     }
 
-    pub(super) fn to_state_write(&self, write: &Write) -> StateUpdate {
+    pub(super) fn to_state_write(&self, write: &StateWrite) -> StateUpdate {
         StateUpdate {
             state_epoch: self.state.lock().state_epoch,
             leader_epoch: self.epoch.0,
@@ -138,9 +138,9 @@ impl HostedSharePartition {
     }
 
     /// Releases the records whose acquisition locks have expired.
-    pub(super) fn expire(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
+    pub(super) fn release_expired_locks(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
         let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
-        if let Some(write) = self.release_records(coordinators, |share| share.expire(now, &limits)) {
+        if let Some(write) = self.release_records(coordinators, |share| share.release_expired_locks(now, &limits)) {
             let records = write.batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
             coordinators.context.metrics.share_groups.expired_locks.add(records.sum());
         }
@@ -151,23 +151,23 @@ impl HostedSharePartition {
     fn release_records(
         self: &Arc<Self>,
         coordinators: &Arc<Coordinators>,
-        change: impl FnOnce(&mut SharePartition) -> Option<Write>,
-    ) -> Option<Write> {
+        change: impl FnOnce(&mut SharePartition) -> Option<StateWrite>,
+    ) -> Option<StateWrite> {
         let released = self.with_state(coordinators, |share| {
             let write = change(share);
             let is_free = write.is_some();
             (write, is_free)
         });
         let write = released.ok().flatten().flatten()?;
-        persister::send(coordinators, &self.key, self.to_state_write(&write));
+        persister::send_update_detached(coordinators, &self.key, self.to_state_write(&write));
         coordinators.share_partitions.dead_letters.add(coordinators, self, write.dead_letters.iter().copied());
         Some(write)
     }
 }
 
 /// Reads a share partition's state from the share coordinator and opens it.
-pub(super) async fn load(coordinators: Arc<Coordinators>, share_partition: Arc<HostedSharePartition>) {
-    match read(&coordinators, &share_partition).await {
+pub(super) async fn load_share_partition(coordinators: Arc<Coordinators>, share_partition: Arc<HostedSharePartition>) {
+    match read_persisted_state(&coordinators, &share_partition).await {
         Ok((state_epoch, share)) => {
             let limits = coordinators
                 .share_partitions
@@ -185,7 +185,7 @@ pub(super) async fn load(coordinators: Arc<Coordinators>, share_partition: Arc<H
     }
 }
 
-async fn read(
+async fn read_persisted_state(
     coordinators: &Arc<Coordinators>,
     share_partition: &HostedSharePartition,
 ) -> Result<(i32, SharePartition), ApiError> {
@@ -245,7 +245,7 @@ fn initial_start_offset(coordinators: &Coordinators, share_partition: &HostedSha
 pub async fn persist(
     coordinators: &Arc<Coordinators>,
     share_partition: &Arc<HostedSharePartition>,
-    write: Write,
+    write: StateWrite,
 ) -> Result<(), ApiError> {
     let written = persister::send_with_retry(
         coordinators,

@@ -6,7 +6,7 @@ use network::{Address, PeerError, PeerRequest};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use share_coordinator::coordinator::{InitialState, Reply};
-use share_coordinator::{Key, ShareStates, StateBatch, StateUpdate, Summary};
+use share_coordinator::{SharePartitionKey, ShareStates, StateBatch, StateUpdate, Summary};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use types::{ApiError, ErrorCode, NodeId};
 
 /// The request timeout for a coordinator on another node.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to keep retrying while the coordinator moves.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff between retries.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The API versions used for requests to other nodes.
-const VERSION: i16 = 0;
+const SHARE_STATE_API_VERSION: i16 = 0;
 const WRITE_VERSION: i16 = 1;
 const SUMMARY_VERSION: i16 = 1;
 
@@ -48,7 +48,7 @@ pub enum ShareStateRequest {
 /// Returns the coordinator's error, or the reason there was no response.
 pub async fn send_with_retry(
     coordinators: &Arc<Coordinators>,
-    key: &Key,
+    key: &SharePartitionKey,
     op: &ShareStateRequest,
 ) -> Result<Reply, ApiError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
@@ -66,12 +66,16 @@ pub async fn send_with_retry(
 ///
 /// # Errors
 /// Same as [`send_with_retry`].
-pub(crate) async fn read_summary(coordinators: &Arc<Coordinators>, key: &Key) -> Result<Reply, ApiError> {
+pub(crate) async fn read_summary(coordinators: &Arc<Coordinators>, key: &SharePartitionKey) -> Result<Reply, ApiError> {
     send_once(coordinators, key, &ShareStateRequest::Summary).await
 }
 
-async fn send_once(coordinators: &Arc<Coordinators>, key: &Key, op: &ShareStateRequest) -> Result<Reply, ApiError> {
-    match coordinator(coordinators, key)? {
+async fn send_once(
+    coordinators: &Arc<Coordinators>,
+    key: &SharePartitionKey,
+    op: &ShareStateRequest,
+) -> Result<Reply, ApiError> {
+    match remote_coordinator_address(coordinators, key)? {
         Some(address) => send_remote(coordinators, &address, key, op).await,
         None => submit_local(coordinators, key, op)?.await.map_err(|_| not_coordinator_error())?,
     }
@@ -91,7 +95,10 @@ pub fn unexpected_reply_error() -> ApiError {
 }
 
 /// Returns the address of a partition's share coordinator, or `None` if it is this node.
-fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>, ApiError> {
+fn remote_coordinator_address(
+    coordinators: &Coordinators,
+    key: &SharePartitionKey,
+) -> Result<Option<Address>, ApiError> {
     let image = coordinators.context.image();
     let index = ShareCoordinator::partition_for(&image, &key.to_string())?;
     let partition = image.topics().by_name(ShareStates::TOPIC).and_then(|topic| topic.partition(index));
@@ -111,7 +118,7 @@ fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>
 /// Fails if the shard is not on this node or is still loading.
 pub fn submit_local(
     coordinators: &Coordinators,
-    key: &Key,
+    key: &SharePartitionKey,
     op: &ShareStateRequest,
 ) -> Result<ReplyReceiver<ShareStates>, ApiError> {
     let index = ShareCoordinator::partition_for(&coordinators.context.image(), &key.to_string())?;
@@ -126,14 +133,14 @@ pub fn submit_local(
 
 /// Sends a state update to the share coordinator without waiting for the result. If the update is lost, a record's
 /// delivery count ends up one lower than its actual number of deliveries.
-pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: StateUpdate) {
+pub fn send_update_detached(coordinators: &Arc<Coordinators>, key: &SharePartitionKey, written: StateUpdate) {
     let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a change of acquisition locks");
-    match coordinator(coordinators, key) {
+    match remote_coordinator_address(coordinators, key) {
         Ok(None) => match submit_local(coordinators, key, &ShareStateRequest::Write(written)) {
             Ok(reply) => drop(reply),
             Err(api_error) => lost(&api_error),
         },
-        Ok(Some(address)) => match PeerRequest::new(&write_request(key, &written), WRITE_VERSION, TIMEOUT) {
+        Ok(Some(address)) => match PeerRequest::new(&write_request(key, &written), WRITE_VERSION, REQUEST_TIMEOUT) {
             Ok(request) => coordinators.context.peers.share_state.send(&address, request, Box::new(|_| {})),
             Err(error) => lost(&error),
         },
@@ -148,7 +155,7 @@ fn check_error_code(code: i16, message: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-fn write_request<'a>(key: &'a Key, written: &StateUpdate) -> WriteShareGroupStateRequest<'a> {
+fn write_request<'a>(key: &'a SharePartitionKey, written: &StateUpdate) -> WriteShareGroupStateRequest<'a> {
     use m::write_share_group_state_request::{PartitionData, StateBatch, WriteStateData};
     let batches = written.batches.iter().map(|batch| StateBatch {
         first_offset: batch.first_offset,
@@ -176,7 +183,7 @@ fn write_request<'a>(key: &'a Key, written: &StateUpdate) -> WriteShareGroupStat
 async fn send_remote(
     coordinators: &Coordinators,
     to: &Address,
-    key: &Key,
+    key: &SharePartitionKey,
     op: &ShareStateRequest,
 ) -> Result<Reply, ApiError> {
     let (peers, group_id, topic_id) = (&coordinators.context.peers.share_state, Cow::Borrowed(&*key.group), key.topic);
@@ -192,7 +199,7 @@ async fn send_remote(
             };
             let topic = r::InitializeStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::InitializeShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
-            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+            let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = result
                     .results
                     .first()
@@ -208,20 +215,20 @@ async fn send_remote(
             let partition = r::PartitionData { partition, leader_epoch, ..r::PartitionData::default() };
             let topic = r::ReadStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::ReadShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
-            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+            let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = result
                     .results
                     .first()
                     .and_then(|topic| topic.partitions.first())
                     .ok_or_else(unexpected_reply_error)?;
                 check_error_code(one.error_code, one.error_message.as_deref())?;
-                Ok(state(one))
+                Ok(to_state_reply(one))
             });
             result.await.map_err(network_error)?
         }
         ShareStateRequest::Write(written) => {
             let request = write_request(key, written);
-            let result = peers.send_request(to, &request, WRITE_VERSION, TIMEOUT, |result| {
+            let result = peers.send_request(to, &request, WRITE_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = result
                     .results
                     .first()
@@ -236,14 +243,14 @@ async fn send_remote(
             let partition = r::PartitionData { partition: key.partition, ..r::PartitionData::default() };
             let topic = r::ReadStateSummaryData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::ReadShareGroupStateSummaryRequest { group_id, topics: vec![topic], ..Default::default() };
-            let result = peers.send_request(to, &request, SUMMARY_VERSION, TIMEOUT, |result| {
+            let result = peers.send_request(to, &request, SUMMARY_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = result
                     .results
                     .first()
                     .and_then(|topic| topic.partitions.first())
                     .ok_or_else(unexpected_reply_error)?;
                 check_error_code(one.error_code, one.error_message.as_deref())?;
-                Ok(summary(one))
+                Ok(to_summary_reply(one))
             });
             result.await.map_err(network_error)?
         }
@@ -252,7 +259,7 @@ async fn send_remote(
             let partition = r::PartitionData { partition: key.partition, ..r::PartitionData::default() };
             let topic = r::DeleteStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::DeleteShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
-            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+            let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
                 let one = result
                     .results
                     .first()
@@ -265,7 +272,7 @@ async fn send_remote(
     }
 }
 
-fn state(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {
+fn to_state_reply(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {
     let batches = one.state_batches.iter().map(|batch| StateBatch {
         first_offset: batch.first_offset,
         last_offset: batch.last_offset,
@@ -275,7 +282,7 @@ fn state(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply
     Reply::Read { state_epoch: one.state_epoch, start: one.start_offset, batches: batches.collect() }
 }
 
-fn summary(one: &m::read_share_group_state_summary_response::PartitionResult<'_>) -> Reply {
+fn to_summary_reply(one: &m::read_share_group_state_summary_response::PartitionResult<'_>) -> Reply {
     Reply::Summary(Summary {
         state_epoch: one.state_epoch,
         leader_epoch: one.leader_epoch,

@@ -1,7 +1,7 @@
 //! The share group settings that a partition leader applies. A value set on the group is clamped to the broker's
 //! minimum and maximum. If the group sets no value, the broker's default applies.
 
-use super::dead_letters::Target;
+use super::dead_letters::DeadLetterTarget;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use partition::partition::Isolation;
@@ -45,7 +45,7 @@ pub(crate) enum ShareAutoOffsetReset {
 
 /// The effective settings of one group.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ShareGroupSettings {
     /// The limits on locks, deliveries and in-flight records.
     pub limits: Limits,
     /// `share.isolation.level`.
@@ -54,7 +54,7 @@ pub struct Settings {
     /// Whether records with the same key are delivered in order.
     pub preserves_key_order: bool,
     /// The group's dead-letter topic, if it has one.
-    pub(crate) dead_letter_target: Option<Target>,
+    pub(crate) dead_letter_target: Option<DeadLetterTarget>,
 }
 
 /// The broker's defaults and bounds.
@@ -74,8 +74,8 @@ impl ShareGroupDefaults {
         }
     }
 
-    pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> Settings {
-        let mut settings = Settings {
+    pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> ShareGroupSettings {
+        let mut settings = ShareGroupSettings {
             limits: Limits {
                 lock_ms: self.lock_ms.default,
                 max_record_locks: i64::from(self.max_record_locks.default),
@@ -119,8 +119,8 @@ impl ShareGroupDefaults {
             }
         }
         // Dead-letter topics require `share.version` 2.
-        let topic = topic.filter(|_| image.feature(metadata::SHARE_VERSION) >= 2);
-        settings.dead_letter_target = topic.map(|topic| Target { topic: topic.into(), copies_payload });
+        let topic = topic.filter(|_| image.feature_level(metadata::SHARE_VERSION) >= 2);
+        settings.dead_letter_target = topic.map(|topic| DeadLetterTarget { topic: topic.into(), copies_payload });
         settings.limits.has_dlq = settings.dead_letter_target.is_some();
         settings
     }

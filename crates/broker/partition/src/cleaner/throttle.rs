@@ -5,7 +5,7 @@
 //! Disk I/O runs at normal priority, because other threads may be waiting for file system locks that the cleaner holds.
 //! The cleaner also runs at normal priority for a while after it has been starved of CPU.
 
-use super::Thread;
+use super::CleanerThreadControl;
 use crate::ReplicaManager;
 use partition_log::CompactionThrottle;
 use std::cell::Cell;
@@ -26,7 +26,7 @@ const NORMAL_PRIORITY_PHASES: u32 = 16;
 /// The throttle for one compaction run.
 pub(super) struct CleanerThrottle<'a> {
     clock: &'a dyn Clock,
-    thread: Thread<'a>,
+    thread: CleanerThreadControl<'a>,
     bytes_per_second: f64,
     started_at: Monotonic,
     bytes: Cell<u64>,
@@ -39,7 +39,7 @@ pub(super) struct CleanerThrottle<'a> {
 }
 
 impl<'a> CleanerThrottle<'a> {
-    pub(super) fn new(manager: &'a ReplicaManager, thread: Thread<'a>) -> Self {
+    pub(super) fn new(manager: &'a ReplicaManager, thread: CleanerThreadControl<'a>) -> Self {
         let limit =
             manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
         Self::with_rate_limit(
@@ -49,7 +49,7 @@ impl<'a> CleanerThrottle<'a> {
         )
     }
 
-    fn with_rate_limit(clock: &'a dyn Clock, thread: Thread<'a>, bytes_per_second: f64) -> Self {
+    fn with_rate_limit(clock: &'a dyn Clock, thread: CleanerThreadControl<'a>, bytes_per_second: f64) -> Self {
         let now = clock.monotonic();
         Self {
             clock,
@@ -107,11 +107,11 @@ impl Drop for CleanerThrottle<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::CleanerThreadControl;
     use super::CleanerThrottle;
     use super::MAX_CPU_SLEEP;
     use super::NORMAL_PRIORITY_PHASES;
     use super::STARVATION_THRESHOLD;
-    use super::Thread;
     use partition_log::CompactionThrottle;
     use std::cell::{Cell, RefCell};
     use std::time::Duration;
@@ -128,7 +128,7 @@ mod tests {
         };
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
-            Thread { sleep: &pause, set_idle_priority: &|_| () },
+            CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
             bytes_per_second,
         );
         for ms in work_ms {
@@ -161,8 +161,11 @@ mod tests {
             sleeps.set(sleeps.get() + 1);
             false
         };
-        let throttle =
-            CleanerThrottle::with_rate_limit(&clock, Thread { sleep: &pause, set_idle_priority: &|_| () }, 0.001);
+        let throttle = CleanerThrottle::with_rate_limit(
+            &clock,
+            CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
+            0.001,
+        );
         throttle.maybe_throttle(1_000);
         assert_eq!((sleeps.get(), clock.monotonic().0), (1, 0));
     }
@@ -173,7 +176,7 @@ mod tests {
         let in_spare_time = |only| priorities.borrow_mut().push(only);
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
-            Thread { sleep: &|_| true, set_idle_priority: &in_spare_time },
+            CleanerThreadControl { sleep: &|_| true, set_idle_priority: &in_spare_time },
             f64::MAX,
         );
         let stretch = |ms: u64| {

@@ -1,8 +1,8 @@
 //! Appending to a partition: checking produced batches and requesting their commit.
 
-use super::{CommitQueueStatus, Event, Partition, State, offline, wake_all};
+use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, offline_error, wake_all};
 use config::CompressionType;
-use coordinator_core::{Transaction, TransactionEnd, TransactionOutcome};
+use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use partition_log::{AppendError, AppendInfo, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy, TimestampType, ValidBatch};
@@ -35,8 +35,8 @@ pub struct AppendOutcome {
 }
 
 impl AppendOutcome {
-    fn new(appended: AppendInfo, epoch: LeaderEpoch, state: &State) -> AppendOutcome {
-        let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered());
+    fn new(appended: AppendInfo, epoch: LeaderEpoch, state: &LockedPartitionState) -> AppendOutcome {
+        let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered_batches());
         let awaited = AwaitedOffset { end: appended.last_offset.plus(1), epoch };
         let has_earlier_uncommitted = appended.first_offset > high_watermark;
         AppendOutcome {
@@ -63,8 +63,8 @@ impl Partition {
             },
             timestamp_before_max_ms: config.timestamp_before_max_ms,
             timestamp_after_max_ms: config.timestamp_after_max_ms,
-            compacted: config.compact,
-            compression: compression(&config.compression),
+            compacted: config.is_compacted,
+            compression: to_record_compression(&config.compression),
             now,
         }
     }
@@ -75,7 +75,7 @@ impl Partition {
     }
 
     /// Returns whether record keys must reference a schema, and whether record values must.
-    pub fn requires_schemas(&self) -> (bool, bool) {
+    pub fn requires_key_and_value_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
         (config.key_schema_validation, config.value_schema_validation)
     }
@@ -89,11 +89,11 @@ impl Partition {
     /// Fails if another node is the leader. Returns INVALID_PRODUCER_EPOCH if the producer was fenced.
     pub fn new_transaction(
         &self,
-        (id, epoch): Transaction,
+        (id, epoch): ProducerIdAndEpoch,
         own_epoch: bool,
     ) -> Result<Option<TxnVerificationGuard>, ApiError> {
         let state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
     }
 
@@ -104,11 +104,11 @@ impl Partition {
     /// Returns INVALID_TXN_STATE if the transaction has ended since the first check.
     pub fn accept_verified_txn(
         &self,
-        (id, epoch): Transaction,
+        (id, epoch): ProducerIdAndEpoch,
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ApiError> {
         let state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         Ok(state.log.producers().verify_transaction(id, epoch, new)?)
     }
 
@@ -164,14 +164,14 @@ impl Partition {
     pub fn write_buffered(&self) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
-        let written = match state.log.offline() {
+        let written = match state.log.offline_error() {
             Some(error) => Err(error.clone()),
             None => state.log.write_buffered(),
         };
         drop(state);
         written.map_err(|error| {
             self.dir_context.load().committer.report_failure(&error);
-            offline(&error)
+            offline_error(&error)
         })
     }
 
@@ -209,16 +209,16 @@ impl Partition {
             is_repeated = !log.producers().check_marker(id, epoch, coordinator_epoch, raised)?;
             if is_repeated { Err(ProducerStateError::NoTransaction { id }) } else { Ok(()) }
         };
-        match self.append(&internal(&bytes)?, -1, CommitRequester::Caller, check, now) {
+        match self.append(&validate_internal_batch(&bytes)?, -1, CommitRequester::Caller, check, now) {
             Ok(written) => Ok(written.awaited_records),
-            Err(_) if is_repeated => Ok(self.uncommitted_end()),
+            Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
             Err(error) => Err(error),
         }
     }
 
     /// Returns the log end offset and current leader epoch if the log has uncommitted records, or `None` if all records
     /// are committed.
-    fn uncommitted_end(&self) -> Option<AwaitedOffset> {
+    fn uncommitted_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader().1 };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
@@ -235,7 +235,7 @@ impl Partition {
     ) -> Result<AppendOutcome, ApiError> {
         let config = self.config.load();
         let mut state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         check(&state.log)?;
         if acks == -1 {
             state.replica.check_min_isr()?;
@@ -248,10 +248,11 @@ impl Partition {
         let (_, epoch) = state.replica.leader();
         // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
         // watermark as soon as it is appended, so it must be written to the file immediately.
-        let appended = match (acks == -1 || requester == CommitRequester::CallerWithWrite) && state.replica.is_fsync() {
-            true => state.log.append_buffered(now, batch, epoch),
-            false => state.log.append(now, batch, epoch),
-        };
+        let appended =
+            match (acks == -1 || requester == CommitRequester::CallerWithWrite) && state.replica.requires_fsync() {
+                true => state.log.append_buffered(now, batch, epoch),
+                false => state.log.append(now, batch, epoch),
+            };
         let appended = match appended {
             Ok(appended) => appended,
             Err(error) => {
@@ -273,11 +274,15 @@ impl Partition {
             woken.extend(state.take_follower_waiters());
         }
         let written = AppendOutcome::new(appended, epoch, &state);
-        let has_reader = state.event_waiters.iter().any(|(_, event)| *event == Event::RecordsVisible);
+        let has_reader = state.event_waiters.iter().any(|(_, event)| *event == PartitionEvent::RecordsVisible);
         let is_waited_for = acks == -1 || !state.commit_waiters.is_empty() || has_reader;
         let enqueue = match requester {
             CommitRequester::Caller if acks == -1 => CommitQueueStatus::NotQueued,
-            _ => state.queue(if is_waited_for { CommitQueueStatus::Immediate } else { CommitQueueStatus::Deferred }),
+            _ => state.raise_commit_status(if is_waited_for {
+                CommitQueueStatus::Immediate
+            } else {
+                CommitQueueStatus::Deferred
+            }),
         };
         drop(state);
         self.enqueue_commit(enqueue);
@@ -288,13 +293,13 @@ impl Partition {
     /// Appends a batch that the node itself produced and returns the new log end offset. Fails like a produce with
     /// acks=all.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
-        let written = self.append(&internal(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
+        let written = self.append(&validate_internal_batch(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.appended.last_offset.plus(1))
     }
 }
 
-fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
-    ValidBatch::internal(bytes).map_err(|error| {
+fn validate_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
+    ValidBatch::from_internal_batch(bytes).map_err(|error| {
         ApiError::new(ErrorCode::UnknownServerError, format!("the node built an invalid batch: {error}"))
     })
 }
@@ -312,7 +317,7 @@ pub fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
 
 pub(super) fn map_append_error(error: AppendError) -> ApiError {
     match error {
-        AppendError::Offline(error) => offline(&error),
+        AppendError::Offline(error) => offline_error(&error),
         AppendError::Producer(api_error) => api_error.into(),
         // Report corruption as KAFKA_STORAGE_ERROR. UNKNOWN_SERVER_ERROR would make a retrying producer reset its
         // sequence numbers.
@@ -321,7 +326,7 @@ pub(super) fn map_append_error(error: AppendError) -> ApiError {
     }
 }
 
-fn compression(kind: &CompressionType) -> Option<Compression> {
+fn to_record_compression(kind: &CompressionType) -> Option<Compression> {
     match kind {
         CompressionType::Producer => None,
         CompressionType::Codec { name, level } => {

@@ -3,13 +3,13 @@
 //! watermark. The committer's timer normally ends the delay. If the committer is busy with a slow sync, the next
 //! follower fetch ends it instead.
 
-use super::{CommitQueueStatus, Partition, Signal, State, wake_all};
-use log_dirs::Commit;
+use super::{CommitQueueStatus, LockedPartitionState, Partition, Signal, wake_all};
+use log_dirs::GroupCommitMember;
 use replication::CommitBatchingPolicy;
 use std::sync::Arc;
 use types::Monotonic;
 
-impl State {
+impl LockedPartitionState {
     /// Returns whether new records are being held back.
     pub(super) fn is_delaying_commit(&self) -> bool {
         self.commit_batching.as_ref().is_some_and(|batching| batching.is_delaying())
@@ -19,7 +19,7 @@ impl State {
 impl Partition {
     /// Records that a request has started waiting for a commit. Returns the followers to wake if this ends a batching
     /// delay.
-    pub(super) fn on_commit_waiter_added(&self, state: &mut State) -> Vec<Arc<Signal>> {
+    pub(super) fn on_commit_waiter_added(&self, state: &mut LockedPartitionState) -> Vec<Arc<Signal>> {
         let waiting = state.commit_waiters.len();
         let Some(batching) = &mut state.commit_batching else { return Vec::new() };
         if batching.is_delaying() && batching.try_end_delay(self.now(), waiting) {
@@ -33,7 +33,7 @@ impl Partition {
 
     /// May start a delay before the next commit, so that more requests can join it. `waited` is the number of requests
     /// that were waiting before the commit that just finished. Does nothing if that commit completed none of them.
-    pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut State, waited: usize) {
+    pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut LockedPartitionState, waited: usize) {
         let any_completed = state.commit_waiters.len() < waited;
         if !any_completed || (state.commit_batching.is_none() && waited < 2) {
             return;
@@ -43,7 +43,7 @@ impl Partition {
             None => state.commit_batching = Some(Box::new(CommitBatchingPolicy::new(now))),
             Some(batching) => {
                 if let Some(until) = batching.on_commit(now, waited, state.commit_waiters.len()) {
-                    self.dir_context.load().committer.set_timer(until, Arc::clone(self) as Arc<dyn Commit>);
+                    self.dir_context.load().committer.set_timer(until, Arc::clone(self) as Arc<dyn GroupCommitMember>);
                 }
             }
         }
@@ -56,7 +56,8 @@ impl Partition {
         if !state.commit_batching.as_mut().is_some_and(|batching| batching.try_end_delay(at, waiting)) {
             return;
         }
-        let (followers, enqueue) = (state.take_follower_waiters(), state.queue(CommitQueueStatus::Immediate));
+        let (followers, enqueue) =
+            (state.take_follower_waiters(), state.raise_commit_status(CommitQueueStatus::Immediate));
         drop(state);
         self.enqueue_commit(enqueue);
         wake_all(followers);

@@ -1,18 +1,18 @@
 //! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect.
 
-use super::{Partition, State};
+use super::{LockedPartitionState, Partition};
 use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, Deletion, DiskError, ReadError};
 use std::sync::atomic::Ordering;
 use types::{Offset, Timestamp};
 
-impl State {
+impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache` only flushes advance it.
-    fn synced_end(&self) -> Offset {
+    fn synced_end_offset(&self) -> Offset {
         self.replica.durable_end().max(self.log.recovery_point())
     }
 
     fn has_unsynced_closed_segment(&self) -> bool {
-        !self.replica.is_fsync() && self.synced_end() < self.log.active_segment_base()
+        !self.replica.requires_fsync() && self.synced_end_offset() < self.log.active_segment_base()
     }
 }
 
@@ -20,21 +20,21 @@ impl Partition {
     /// Returns the offset below which segments may be compacted or uploaded: their records are stable and on disk.
     ///
     /// If a closed segment is not on disk yet, requests a flush so that a later call includes it.
-    pub(super) fn cleanable_end_offset(&self, state: &State) -> Offset {
+    pub(super) fn cleanable_end_offset(&self, state: &LockedPartitionState) -> Offset {
         if state.has_unsynced_closed_segment() {
             self.dir_context.load().flusher.request_segment_flush();
         }
-        state.last_stable_offset().min(state.synced_end())
+        state.last_stable_offset().min(state.synced_end_offset())
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.
     pub(crate) fn awaits_flush(&self) -> bool {
-        (self.config.load().compact || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
+        (self.config.load().is_compacted || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
     }
 
     /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
     pub(crate) fn dirty_stats(&self, now: Timestamp) -> Option<CleanableStats> {
-        if !self.config.load().compact || self.is_uncleanable() {
+        if !self.config.load().is_compacted || self.is_uncleanable() {
             return None;
         }
         let mut state = self.lock();

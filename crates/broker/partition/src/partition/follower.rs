@@ -1,8 +1,8 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
 use super::append::map_append_error;
-use super::{CommitQueueStatus, Partition, offline, wake_all};
-use log_dirs::Commit;
+use super::{CommitQueueStatus, Partition, offline_error, wake_all};
+use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchHeader, Batches};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Partition {
     /// Returns this replica's fetch position, if it is a follower.
     pub fn fetch_position(&self) -> Option<FetchPosition> {
         let state = self.lock();
-        if state.replica.is_leader() || state.deleted || state.log.offline().is_some() {
+        if state.replica.is_leader() || state.deleted || state.log.offline_error().is_some() {
             return None;
         }
         let log_end = state.log.log_end();
@@ -82,10 +82,10 @@ impl Partition {
         // Normally the replica fetcher requests the commit. While the follower is catching up, request it here after
         // every append instead, because small, frequent commits keep the disk available to other partitions.
         let enqueues = state.replica.fetch_offset() == end
-            && state.queue(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
+            && state.raise_commit_status(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
         drop(state);
         if enqueues {
-            self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn Commit>);
+            self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
         }
         wake_all(woken);
         Ok(end > before)
@@ -146,7 +146,7 @@ impl Partition {
 
     pub(super) fn finish_truncation(
         &self,
-        mut state: parking_lot::MutexGuard<'_, super::State>,
+        mut state: parking_lot::MutexGuard<'_, super::LockedPartitionState>,
         done: Result<(), LogError>,
         update_replica: impl FnOnce(&mut replication::Replica, Offset),
     ) -> Result<(), ApiError> {
@@ -159,7 +159,7 @@ impl Partition {
                 }
             };
             self.dir_context.load().committer.report_failure(&error);
-            return Err(offline(&error));
+            return Err(offline_error(&error));
         }
         let end = state.log.log_end();
         state.future_log_end.take_if(|copied| **copied > end);
@@ -189,13 +189,13 @@ pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
     Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
 }
 
-impl super::State {
+impl super::LockedPartitionState {
     /// Checks that this replica is a follower in `epoch`. A response from an earlier epoch does not apply to the
     /// current one.
     pub(super) fn check_is_follower(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         self.check_exists()?;
-        if let Some(error) = self.log.offline() {
-            return Err(offline(error));
+        if let Some(error) = self.log.offline_error() {
+            return Err(offline_error(error));
         }
         if self.replica.is_leader() || self.replica.leader().1 != epoch {
             let reason = format!(

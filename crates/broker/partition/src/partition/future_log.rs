@@ -3,7 +3,7 @@
 
 use super::append::map_append_error;
 use super::follower::{append_batches, complete_batches_len};
-use super::{LogDirContext, Partition, offline};
+use super::{LogDirContext, Partition, offline_error};
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles};
 use record::Batches;
@@ -49,7 +49,7 @@ impl Partition {
     }
 
     /// Returns the producer state that a future log starting at `from` cannot rebuild from its own batches.
-    pub(crate) fn producers_before(&self, from: Offset) -> ProducerStates {
+    pub(crate) fn producer_states_before(&self, from: Offset) -> ProducerStates {
         self.lock().log.producers().producers_before(from)
     }
 
@@ -64,8 +64,8 @@ impl Partition {
     pub(crate) fn read_for_future_log(&self, from: Option<Offset>, bytes_max: usize) -> Result<BatchChunk, ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
-        if let Some(error) = state.log.offline() {
-            return Err(offline(error));
+        if let Some(error) = state.log.offline_error() {
+            return Err(offline_error(error));
         }
         if from.is_some() && state.future_log_end.as_deref() != from.as_ref() {
             return Err(ApiError::new(
@@ -76,7 +76,7 @@ impl Partition {
         let at = from.unwrap_or(state.log.local_start());
         let upper = state.replica.high_watermark();
         let slice = state.log.read(at, upper.max(at), bytes_max, true).map_err(super::read::map_read_error)?;
-        let bytes = state.log.read_slice(&slice).map_err(|error| offline(&error))?;
+        let bytes = state.log.read_slice(&slice).map_err(|error| offline_error(&error))?;
         let chunk = complete_batches(bytes, at, upper);
         state.future_log_end = Some(Box::new(chunk.end_offset));
         Ok(chunk)
@@ -96,7 +96,10 @@ impl Partition {
         exchange: impl FnOnce(&Log) -> Result<PartitionDirPath, DiskError>,
     ) -> Result<(ReleasedFiles, i64), (LogDirMoveError, Box<Log>)> {
         let mut state = self.lock();
-        if state.deleted || state.log.offline().is_some() || state.future_log_end.as_deref() != Some(&copy.log_end()) {
+        if state.deleted
+            || state.log.offline_error().is_some()
+            || state.future_log_end.as_deref() != Some(&copy.log_end())
+        {
             return Err((LogDirMoveError::Obsolete, Box::new(copy)));
         }
         if state.log.log_start() != log_start {
@@ -113,7 +116,7 @@ impl Partition {
             return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
         }
         let synced = copy.prepare_sync().and_then(|ticket| {
-            partition_log::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
+            partition_log::commit_pending_syncs(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
             to.wal.wait_for_commit_and_check()?;
             exchange(&copy)
         });
@@ -129,7 +132,7 @@ impl Partition {
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);
         let mut moved = state.high_watermark_wakeups(before);
-        moved.waiters.extend(state.take_waiters(super::Event::Durable));
+        moved.waiters.extend(state.take_waiters(super::PartitionEvent::Durable));
         let retired = (old.release_for_deletion(), old.config().file_delete_delay_ms);
         drop(state);
         moved.notify();

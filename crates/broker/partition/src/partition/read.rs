@@ -1,8 +1,8 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
-use super::{Event, HighWatermarkWakeups, Isolation, Partition, State, offline};
+use super::{HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent, offline_error};
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
-use remote_storage::Records;
+use remote_storage::RemoteRecords;
 use replication::Follower;
 use std::sync::Arc;
 use types::{
@@ -44,7 +44,7 @@ pub struct ReadOutcome {
     /// Whether the requested records exist only in tiered storage and must be fetched from there.
     pub is_tiered: bool,
     /// The records fetched from tiered storage.
-    pub fetched: Option<Records>,
+    pub fetched: Option<RemoteRecords>,
     /// Whether the record at the fetch offset is written but not yet on disk, and so not yet visible.
     pub has_unsynced_records: bool,
     /// The aborted transactions that overlap the returned batches. Set only for `read_committed` readers.
@@ -69,7 +69,7 @@ impl ReadOutcome {
     }
 }
 
-impl State {
+impl LockedPartitionState {
     pub(super) fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.replica.high_watermark();
         self.log
@@ -89,11 +89,11 @@ impl State {
     /// Checks that the partition can serve a client whose leader epoch is `epoch`. As in Kafka, an offline log
     /// directory is reported before any leadership error, because the directory failure is what cost the partition its
     /// leader.
-    pub(super) fn check(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
+    pub(super) fn check_can_serve(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         self.check_exists()?;
-        match self.log.offline() {
-            Some(error) => Err(offline(error)),
-            None => self.replica.check(epoch),
+        match self.log.offline_error() {
+            Some(error) => Err(offline_error(error)),
+            None => self.replica.check_leader_epoch(epoch),
         }?;
         if self.is_awaiting_remote_state() {
             let reason = "the partition's local log is empty, and its remote log metadata has not been loaded yet";
@@ -103,15 +103,15 @@ impl State {
         Ok(())
     }
 
-    /// Like [`State::check`], but also succeeds on a follower. Fails if the partition has no leader, because this
+    /// Like [`LockedPartitionState::check`], but also succeeds on a follower. Fails if the partition has no leader, because this
     /// replica's records may not be in the next leader's log.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         if self.replica.leader().0 == NodeId::NONE {
-            return self.check(epoch);
+            return self.check_can_serve(epoch);
         }
         self.check_exists()?;
-        match self.log.offline() {
-            Some(error) => Err(offline(error)),
+        match self.log.offline_error() {
+            Some(error) => Err(offline_error(error)),
             None => self.replica.check_epoch(epoch),
         }
     }
@@ -127,7 +127,7 @@ impl State {
         let has_deleted = self.replica.on_follower_log_start(follower.node, start);
         let mut moved = self.high_watermark_wakeups(before);
         if has_deleted {
-            moved.waiters.extend(self.take_waiters(Event::Deleted));
+            moved.waiters.extend(self.take_waiters(PartitionEvent::Deleted));
         }
         moved
     }
@@ -148,7 +148,8 @@ impl State {
         let slice =
             self.log.read(request.offset, upper, request.bytes_max, request.min_one_batch).map_err(map_read_error)?;
         if request.isolation == Isolation::ReadCommitted {
-            let aborted = self.log.aborted(request.offset, upper).map_err(|error| offline(&error))?;
+            let aborted =
+                self.log.aborted_transactions(request.offset, upper).map_err(|error| offline_error(&error))?;
             outcome.aborted = Some(aborted);
         }
         outcome.slice = (slice.len > 0).then_some(slice);
@@ -168,7 +169,7 @@ impl State {
 pub(super) fn map_read_error(error: ReadError) -> ApiError {
     match error {
         ReadError::OutOfRange { .. } => ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string()),
-        ReadError::Disk(error) => offline(&error),
+        ReadError::Disk(error) => offline_error(&error),
         ReadError::Corrupt(_) => ApiError::new(ErrorCode::CorruptMessage, error.to_string()),
     }
 }
@@ -212,7 +213,7 @@ pub struct PartitionView {
     /// The latest partition epoch that this node knows. It increases with every leader or ISR change.
     pub partition_epoch: i32,
     /// The end of the records that a commit has made durable.
-    pub durable_end: Offset,
+    pub durable_end_offset: Offset,
     /// See [`replication::Replica::maximal_isr`].
     pub maximal_isr: Vec<NodeId>,
 }
@@ -232,11 +233,11 @@ impl Partition {
             committed_epoch: last_committed.and_then(|last| state.log.epochs().epoch_for_offset(last)),
             log_end: state.log.log_end(),
             recovery_point: state.log.recovery_point(),
-            is_offline: state.log.offline().is_some(),
+            is_offline: state.log.offline_error().is_some(),
             is_local_leader: state.replica.is_leader(),
             leader_epoch: state.replica.leader().1,
             partition_epoch: state.replica.partition_epoch(),
-            durable_end: state.replica.durable_end(),
+            durable_end_offset: state.replica.durable_end(),
             maximal_isr: state.replica.maximal_isr(),
         }
     }
@@ -252,24 +253,24 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if another node is the leader.
-    pub fn readable_range(&self) -> Result<consumer_lag::Log, ApiError> {
+    pub fn readable_range(&self) -> Result<consumer_lag::LogOffsets, ApiError> {
         let state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
-        Ok(consumer_lag::Log { start, stable_end, end: state.replica.high_watermark().0 })
+        Ok(consumer_lag::LogOffsets { start, stable_end, end: state.replica.high_watermark().0 })
     }
 
     /// Returns whether some offsets may have no consumable record, because of transaction markers, aborted records or
     /// compaction.
     pub fn may_have_gaps(&self) -> bool {
-        self.config.load().compact || self.lock().log.producers().has_transactions()
+        self.config.load().is_compacted || self.lock().log.producers().has_transactions()
     }
 
     /// Reads the batches that a fetch may see.
     pub fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, ApiError> {
         let mut state = self.lock();
         match request.leader_only {
-            true => state.check(request.current_leader_epoch)?,
+            true => state.check_can_serve(request.current_leader_epoch)?,
             false => state.check_replica(request.current_leader_epoch)?,
         }
         if let Some((Follower { node, .. }, ..)) = request.follower
@@ -278,7 +279,7 @@ impl Partition {
             let reason = format!("replica {node} is not assigned to this partition");
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
-        let diverging = if request.last_fetched_epoch.0 >= 0 { diverging(&state, request)? } else { None };
+        let diverging = if request.last_fetched_epoch.0 >= 0 { find_diverging_epoch(&state, request)? } else { None };
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commit_waiters.len();
@@ -318,7 +319,7 @@ impl Partition {
 
     /// Returns the log end offset if some records still have to be synced. Returns `None` if the log is already as
     /// durable as the topic's durability setting requires.
-    pub fn unsynced_end(&self) -> Option<AwaitedOffset> {
+    pub fn unsynced_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let (_, epoch) = state.replica.leader();
         state.replica.has_unsynced_records().then(|| AwaitedOffset { end: state.log.log_end(), epoch })
@@ -328,12 +329,12 @@ impl Partition {
     pub fn read_internal(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
-        if let Some(error) = state.log.offline() {
-            return Err(offline(error));
+        if let Some(error) = state.log.offline_error() {
+            return Err(offline_error(error));
         }
         let end = state.log.log_end();
         let slice = state.log.read(from, end, bytes_max, true).map_err(map_read_error)?;
-        state.log.read_slice(&slice).map_err(|error| offline(&error))
+        state.log.read_slice(&slice).map_err(|error| offline_error(&error))
     }
 
     /// Returns the in-sync followers that have the record at `offset`.
@@ -343,13 +344,13 @@ impl Partition {
 
     /// Checks that this node is the leader in the client's leader epoch.
     pub fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        self.lock().check(epoch)
+        self.lock().check_can_serve(epoch)
     }
 
     /// Returns the latest offset for the given isolation level.
     pub fn latest_offset(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         state.check_offset_available(isolation)?;
         let (_, leader_epoch) = state.replica.leader();
         Ok(FoundOffset {
@@ -362,7 +363,7 @@ impl Partition {
     /// Returns the log start offset.
     pub fn earliest_offset(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         let start = state.log.log_start();
         let first = state.log.epochs().entries().first();
         let epoch = first.filter(|entry| entry.start <= start).and_then(|_| state.log.epochs().epoch_for_offset(start));
@@ -376,7 +377,7 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         let found = state.log.max_timestamp().map_err(map_read_error)?;
         filter_visible(&state, isolation, found)
     }
@@ -389,7 +390,7 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<FoundOffset>, ApiError> {
         let mut state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         let found = state.log.offset_for_timestamp(time).map_err(map_read_error)?;
         filter_visible(&state, isolation, found)
     }
@@ -401,13 +402,16 @@ impl Partition {
         requested_epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
         let state = self.lock();
-        state.check(believed)?;
+        state.check_can_serve(believed)?;
         Ok(state.log.epochs().end_offset_for(requested_epoch, state.log.log_end()))
     }
 }
 
 /// Returns where the reader's log diverges from this one, based on its last fetched epoch (KIP-595).
-fn diverging(state: &State, request: &ReadRequest) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
+fn find_diverging_epoch(
+    state: &LockedPartitionState,
+    request: &ReadRequest,
+) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let requested_epoch = request.last_fetched_epoch;
     match state.log.epochs().end_offset_for(requested_epoch, state.log.log_end()) {
         Some((epoch, end)) if epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
@@ -420,7 +424,7 @@ fn diverging(state: &State, request: &ReadRequest) -> Result<Option<(LeaderEpoch
 }
 
 fn filter_visible(
-    state: &State,
+    state: &LockedPartitionState,
     isolation: Isolation,
     found: Option<partition_log::FoundTimestamp>,
 ) -> Result<Option<FoundOffset>, ApiError> {

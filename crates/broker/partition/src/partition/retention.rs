@@ -1,6 +1,6 @@
 //! Deleting a partition's records, by DeleteRecords and by retention.
 
-use super::{Event, Partition, Signal, wake_all};
+use super::{Partition, PartitionEvent, Signal, wake_all};
 use partition_log::{Deletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Offset, Timestamp};
@@ -10,9 +10,9 @@ impl Partition {
     /// the requested offset, which takes effect once the log start offset checkpoint has been written.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, ApiError> {
         let mut state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         let config = self.config.load();
-        if !config.delete && config.compact {
+        if !config.delete && config.is_compacted {
             return Err(ApiError::new(
                 ErrorCode::PolicyViolation,
                 "cannot delete records from a topic whose cleanup.policy is only compact",
@@ -32,10 +32,10 @@ impl Partition {
     /// Fails if this node is no longer the leader or the topic is deleted.
     pub fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, ApiError> {
         let mut state = self.lock();
-        state.check(LeaderEpoch::NONE)?;
+        state.check_can_serve(LeaderEpoch::NONE)?;
         let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
         if reached.is_none() {
-            state.event_waiters.push((Arc::clone(signal), Event::Deleted));
+            state.event_waiters.push((Arc::clone(signal), PartitionEvent::Deleted));
         }
         Ok(reached)
     }
@@ -43,7 +43,7 @@ impl Partition {
     /// Returns whether this log's start offset has yet to advance to the leader's.
     pub fn has_pending_log_start(&self) -> bool {
         let state = self.lock();
-        state.requested_log_start > state.log.log_start() && state.log.offline().is_none() && !state.deleted
+        state.requested_log_start > state.log.log_start() && state.log.offline_error().is_none() && !state.deleted
     }
 
     /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
@@ -51,7 +51,7 @@ impl Partition {
         let start = checkpoint.0.get(&self.tp).copied()?;
         let mut state = self.lock();
         // If the partition has moved to another log directory, that directory's checkpoint applies.
-        if state.log.offline().is_some() || state.deleted || self.dir() != dir {
+        if state.log.offline_error().is_some() || state.deleted || self.log_dir_index() != dir {
             return None;
         }
         let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
@@ -72,7 +72,7 @@ impl Partition {
     /// Applies retention and expires idle producers.
     pub fn run_maintenance(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
         let mut state = self.lock();
-        if state.log.offline().is_some() || state.deleted {
+        if state.log.offline_error().is_some() || state.deleted {
             return None;
         }
         state.log.expire_producers(now);

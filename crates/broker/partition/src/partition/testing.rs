@@ -3,7 +3,7 @@
 use crate::partition::{LogDirContext, Partition, log_config};
 use config::TopicConfig;
 use log_dirs::{Committer, DiskSpaceBudget};
-use partition_log::{FaultyMemDisk, Log, LogOptions, commit};
+use partition_log::{FaultyMemDisk, Log, LogOptions, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use replication::{LeaderAndIsr, Replica};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use telemetry::ReplicaMetrics;
 use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
 /// Creates a partition of topic `t` that this node leads, on an in-memory disk.
-pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
+pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the test fixture should be valid"));
     let options = LogOptions {
         partition_dir: Path::new("/d").join(format!("t-{index}")).into(),
@@ -33,12 +33,12 @@ pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -
     });
     let partition = Partition::new(TopicPartition::new("t", index), dir_context, log, replica, topic, Arc::default());
     let partition = Arc::new(partition);
-    elect(&partition, 1, 0, (1, 1));
+    elect_leader(&partition, 1, 0, (1, 1));
     partition
 }
 
 /// Simulates a leader election with the given epoch, replica count and ISR size.
-pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
+pub(crate) fn elect_leader(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
     let decision = LeaderAndIsr {
         leader: NodeId(leader),
         leader_epoch: LeaderEpoch(epoch),
@@ -53,11 +53,11 @@ pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replic
 /// commits one record of its own. This replica then truncates its log and replicates that record.
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
-    elect(partition, 2, epoch.0, (2, 2));
+    elect_leader(partition, 2, epoch.0, (2, 2));
     let to =
         partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("the test fixture should be valid");
     partition.truncate_to(epoch, to).expect("the test fixture should be valid");
-    let mut copied = batch();
+    let mut copied = sample_batch();
     // Overwrite the batch's leader epoch, which follows the base offset and the length. The checksum does not cover
     // this field.
     copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
@@ -70,12 +70,12 @@ pub fn replace_log(partition: &Arc<Partition>) {
 /// directory would.
 pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
-    committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
+    committer.run(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
         all.iter().for_each(|partition| partition.mark_offline(error));
     });
 }
 
-pub(crate) fn batch() -> Vec<u8> {
+pub(crate) fn sample_batch() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
     builder.build()

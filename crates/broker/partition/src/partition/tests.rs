@@ -1,11 +1,11 @@
 mod commit_batching;
 
 use super::append::CommitRequester;
-use super::{CommitGroup, Event, Partition, Signal, log_config};
-use crate::partition::testing::{batch, drain_commits, elect, partition, replace_log};
+use super::{CommitGroup, Partition, PartitionEvent, Signal, log_config};
+use crate::partition::testing::{drain_commits, elect_leader, new_leader_partition, replace_log, sample_batch};
 use config::TopicConfig;
-use log_dirs::{Commit, Committer, LAG_MS_MAX};
-use partition_log::{Disk, DiskError, FaultyMemDisk, OffsetCheckpoint, commit};
+use log_dirs::{Committer, GroupCommitMember, LAG_MS_MAX};
+use partition_log::{Disk, DiskError, FaultyMemDisk, OffsetCheckpoint, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,9 +29,9 @@ fn append_errors_never_reset_idempotent_producer_sequences() {
     let fenced = ProducerStateError::Fenced {
         id: types::ProducerId(7),
         current: types::ProducerEpoch(2),
-        actual: types::ProducerEpoch(1),
+        batch_epoch: types::ProducerEpoch(1),
     };
-    let gap = ProducerStateError::OutOfOrderSequence { id: types::ProducerId(7), last_sequence: 5, actual: 9 };
+    let gap = ProducerStateError::OutOfOrderSequence { id: types::ProducerId(7), last_sequence: 5, base_sequence: 9 };
     for error in [damaged(), AppendError::Producer(fenced), AppendError::Producer(gap)] {
         assert_ne!(map_append_error(error).code, ErrorCode::UnknownServerError);
     }
@@ -48,11 +48,11 @@ fn batch_is_acknowledged_only_if_it_survives_leader_change() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    let partition = new_leader_partition(&disk, &committer, 0);
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(&disk, &committer));
-    elect(&partition, 1, 2, (1, 1));
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    elect_leader(&partition, 1, 2, (1, 1));
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(
         partition.is_committed(awaited_offset(1)),
@@ -69,8 +69,8 @@ fn pending_delete_records_does_not_delete_records_written_after_truncation() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    let partition = new_leader_partition(&disk, &committer, 0);
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.delete_records(None), Ok(Offset(1)));
     replace_log(&partition);
@@ -82,15 +82,15 @@ fn failed_append_takes_all_partitions_in_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let all = [partition(&disk, &committer, 0), partition(&disk, &committer, 1)];
+    let all = [new_leader_partition(&disk, &committer, 0), new_leader_partition(&disk, &committer, 1)];
     disk.fail_after(Some(0));
-    let error = all[0].append_internal(&batch(), Timestamp(0)).unwrap_err();
+    let error = all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap_err();
     assert_eq!(error.code, ErrorCode::KafkaStorageError);
     // The disk works again, but the partitions must stay offline, because it is unknown which writes the disk lost.
     disk.fail_after(None);
     drain_commits(&disk, &committer, &all);
     for partition in &all {
-        let error = partition.append_internal(&batch(), Timestamp(0)).unwrap_err();
+        let error = partition.append_internal(&sample_batch(), Timestamp(0)).unwrap_err();
         assert_eq!(error.code, ErrorCode::KafkaStorageError);
         assert_eq!(partition.high_watermark(), Offset::ZERO);
     }
@@ -101,16 +101,16 @@ fn records_of_failed_sync_never_become_visible() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let all = [partition(&disk, &committer, 0), partition(&disk, &committer, 1)];
-    assert_eq!(all[0].append_internal(&batch(), Timestamp(0)).unwrap(), Offset(1));
+    let all = [new_leader_partition(&disk, &committer, 0), new_leader_partition(&disk, &committer, 1)];
+    assert_eq!(all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap(), Offset(1));
     disk.fail_after(Some(0));
     drain_commits(&disk, &committer, &all);
     disk.fail_after(None);
-    committer.enqueue(Arc::clone(&all[0]) as Arc<dyn Commit>);
+    committer.enqueue(Arc::clone(&all[0]) as Arc<dyn GroupCommitMember>);
     drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].high_watermark(), Offset::ZERO);
     assert_eq!(all[0].is_committed(awaited_offset(1)).unwrap_err().code, ErrorCode::KafkaStorageError);
-    assert_eq!(all[1].append_internal(&batch(), Timestamp(0)).unwrap_err().code, ErrorCode::KafkaStorageError);
+    assert_eq!(all[1].append_internal(&sample_batch(), Timestamp(0)).unwrap_err().code, ErrorCode::KafkaStorageError);
 }
 
 #[test]
@@ -118,8 +118,8 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let all = [partition(&disk, &committer, 0)];
-    all[0].append_internal(&batch(), Timestamp(0)).unwrap();
+    let all = [new_leader_partition(&disk, &committer, 0)];
+    all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap_err().code, ErrorCode::OffsetOutOfRange);
     drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap(), Offset(1));
@@ -139,11 +139,11 @@ fn maintenance_does_not_roll_segment_for_old_timestamps() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let all = [partition(&disk, &committer, 0)];
+    let all = [new_leader_partition(&disk, &committer, 0)];
     let overrides = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     all[0].reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-    all[0].append_internal(&batch(), Timestamp(0)).unwrap();
+    all[0].append_internal(&sample_batch(), Timestamp(0)).unwrap();
     drain_commits(&disk, &committer, &all);
     assert!(all[0].run_maintenance(Monotonic::default(), Timestamp(1 << 50)).is_none());
     assert_eq!(all[0].state.lock().log.segment_count(), 1);
@@ -154,7 +154,7 @@ fn batch_larger_than_segment_is_rejected() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
+    let partition = new_leader_partition(&disk, &committer, 0);
     let small = BTreeMap::from([("segment.bytes".to_owned(), (1 << 20).to_string())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &small).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
@@ -170,7 +170,7 @@ fn batch_larger_than_segment_is_rejected() {
 /// Runs one group commit, if one is pending.
 fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
     let Some(mut round) = committer.start_commit() else { return false };
-    round.sync(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop));
+    round.sync(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets).map(drop));
     committer.finish_commit(round, &|error| panic!("{error}"));
     true
 }
@@ -181,11 +181,17 @@ fn acks_1_records_are_committed_once_a_request_waits_or_the_sync_delay_expires()
     disk.create_dir(Path::new("/d")).unwrap();
     let clock = Arc::new(ManualClock::default());
     let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn types::Clock>));
-    let partition = partition(&disk, &committer, 0);
+    let partition = new_leader_partition(&disk, &committer, 0);
     let append = |acks| {
-        let bytes = batch();
+        let bytes = sample_batch();
         partition
-            .append(&ValidBatch::internal(&bytes).unwrap(), acks, CommitRequester::Append, |_| Ok(()), Timestamp(0))
+            .append(
+                &ValidBatch::from_internal_batch(&bytes).unwrap(),
+                acks,
+                CommitRequester::Append,
+                |_| Ok(()),
+                Timestamp(0),
+            )
             .unwrap();
     };
     append(1);
@@ -196,9 +202,9 @@ fn acks_1_records_are_committed_once_a_request_waits_or_the_sync_delay_expires()
     // Each of these triggers an immediate commit: a consumer that starts waiting after the append, a consumer that was
     // already waiting, and a producer with acks=all.
     append(0);
-    partition.watch(&Arc::default(), Event::RecordsVisible);
+    partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
     assert!(run_group_commit(&disk, &committer));
-    partition.watch(&Arc::default(), Event::RecordsVisible);
+    partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
     append(1);
     assert!(run_group_commit(&disk, &committer));
     append(1);
@@ -210,9 +216,9 @@ fn acks_1_records_are_committed_once_a_request_waits_or_the_sync_delay_expires()
     clock.advance(LAG_MS_MAX.unsigned_abs());
     // The partition is still in the committer's deferred queue, but its records are already committed, so this commit
     // must not touch the disk.
-    let before = disk.operations();
+    let before = disk.operation_count();
     run_group_commit(&disk, &committer);
-    assert_eq!(disk.operations(), before);
+    assert_eq!(disk.operation_count(), before);
 }
 
 #[test]
@@ -220,23 +226,23 @@ fn topic_durability_can_change_during_writes() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
+    let partition = new_leader_partition(&disk, &committer, 0);
     let set = |durability: &str| {
         let overrides = BTreeMap::from([("durability".to_owned(), durability.to_owned())]);
         let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
         partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     };
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     set("pagecache");
     assert_eq!(partition.high_watermark(), Offset(1), "written records should be visible with pagecache durability");
     assert!(run_group_commit(&disk, &committer));
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
     assert!(!run_group_commit(&disk, &committer));
     set("fsync");
     assert_eq!(partition.high_watermark(), Offset(2), "visible records should stay visible");
     assert!(run_group_commit(&disk, &committer), "the switch to fsync should trigger a commit immediately");
-    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(3));
@@ -247,14 +253,14 @@ fn min_insync_replicas_is_capped_at_replication_factor() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
+    let partition = new_leader_partition(&disk, &committer, 0);
     let overrides = BTreeMap::from([("min.insync.replicas".to_owned(), "3".to_owned())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-    let bytes = batch();
-    let batch = ValidBatch::internal(&bytes).unwrap();
+    let bytes = sample_batch();
+    let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     let append = |replicas, isr, acks| {
-        elect(&partition, 1, 0, (replicas, isr));
+        elect_leader(&partition, 1, 0, (replicas, isr));
         partition.append_produced(&batch, acks, None, Timestamp(0)).map(drop).map_err(|error| error.code)
     };
     assert_eq!(append(1, 1, -1), Ok(()));
@@ -271,15 +277,15 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let all: Vec<_> = (0..5).map(|index| partition(&disk, &committer, index)).collect();
-    let bytes = batch();
-    let batch = ValidBatch::internal(&bytes).unwrap();
+    let all: Vec<_> = (0..5).map(|index| new_leader_partition(&disk, &committer, index)).collect();
+    let bytes = sample_batch();
+    let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     for partition in &all {
         partition.append_produced(&batch, -1, None, Timestamp(0)).unwrap();
         assert!(!run_group_commit(&disk, &committer), "an append alone should not request a commit");
     }
     let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
-    signal.wake_after(all.len());
+    signal.wake_after_notifications(all.len());
     for partition in &all {
         assert_eq!(partition.wait_committed(awaited_offset(1), &signal, &mut group), Ok(false));
     }
@@ -301,7 +307,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
 #[test]
 fn signal_is_not_fulfilled_while_marked_for_recheck() {
     let signal = Signal::default();
-    signal.wake_after(2);
+    signal.wake_after_notifications(2);
     signal.notify_one();
     assert!(!signal.is_fulfilled());
     signal.notify_one();
@@ -316,7 +322,7 @@ fn signal_wakes_on_last_expected_notification() {
     let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
     signal.notify_one();
     assert!(woken(), "one notification should wake the signal by default");
-    signal.wake_after(3);
+    signal.wake_after_notifications(3);
     signal.notify_one();
     signal.notify_one();
     assert!(!woken());
@@ -328,14 +334,14 @@ fn signal_wakes_on_last_expected_notification() {
 
 /// Returns a partition that had one committed record when its topic was deleted and its directory was renamed. This
 /// simulates a request handler that still holds the partition after the deletion.
-fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
+fn deleted_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
     disk.create_dir(Path::new("/d")).unwrap();
-    let old = partition(disk, committer, 0);
-    old.append_internal(&batch(), Timestamp(0)).unwrap();
+    let old = new_leader_partition(disk, committer, 0);
+    old.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(disk, committer));
     // Close the log's files, as happens when a log is idle or when other segments need the file descriptors.
     old.release_files();
-    let _files = old.delete();
+    let _files = old.mark_deleted();
     disk.rename(Path::new("/d/t-0"), Path::new("/d/t-0.x-delete")).unwrap();
     old
 }
@@ -344,9 +350,10 @@ fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
 fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let old = deleted(&disk, &committer);
-    let bytes = batch();
-    let error = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(0)).unwrap_err();
+    let old = deleted_partition(&disk, &committer);
+    let bytes = sample_batch();
+    let error =
+        old.append_produced(&ValidBatch::from_internal_batch(&bytes).unwrap(), 1, None, Timestamp(0)).unwrap_err();
     assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(old.append_internal(&bytes, Timestamp(0)).unwrap_err().code, ErrorCode::UnknownTopicOrPartition);
     assert!(committer.start_commit().is_none(), "there should be nothing to commit and no failure");
@@ -356,15 +363,16 @@ fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
 fn late_produce_does_not_write_to_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let old = deleted(&disk, &committer);
-    let new = partition(&disk, &committer, 0);
+    let old = deleted_partition(&disk, &committer);
+    let new = new_leader_partition(&disk, &committer, 0);
     for _ in 0..3 {
-        new.append_internal(&batch(), Timestamp(0)).unwrap();
+        new.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     }
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(new.high_watermark(), Offset(3));
-    let bytes = batch();
-    let error = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(777)).unwrap_err();
+    let bytes = sample_batch();
+    let error =
+        old.append_produced(&ValidBatch::from_internal_batch(&bytes).unwrap(), 1, None, Timestamp(777)).unwrap_err();
     assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     let read = new.read_internal(Offset(0), 1 << 20).unwrap();
     let batches = record::Batches::new(&read).map(|batch| batch.unwrap().header);
@@ -377,9 +385,9 @@ fn late_produce_does_not_write_to_recreated_topic() {
 fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let old = deleted(&disk, &committer);
-    let new = partition(&disk, &committer, 0);
-    new.append_internal(&batch(), Timestamp(0)).unwrap();
+    let old = deleted_partition(&disk, &committer);
+    let new = new_leader_partition(&disk, &committer, 0);
+    new.append_internal(&sample_batch(), Timestamp(0)).unwrap();
     let (epoch, isolation) = (LeaderEpoch::NONE, super::Isolation::LogEnd);
     let errors = [
         old.read_internal(Offset(0), 1 << 20).err(),
@@ -397,10 +405,10 @@ fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
 fn offline_log_dir_is_reported_before_missing_leader() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
+    let partition = new_leader_partition(&disk, &committer, 0);
     let error = DiskError { action: "sync", path: "/d".into(), source: Arc::new(std::io::Error::other("EIO")) };
     partition.mark_offline(&error);
-    elect(&partition, -1, 2, (1, 1));
+    elect_leader(&partition, -1, 2, (1, 1));
     let rejected = partition.delete_records(None).unwrap_err();
     assert_eq!(rejected.code, ErrorCode::KafkaStorageError);
 }
@@ -412,8 +420,8 @@ fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
-    elect(&partition, 2, 1, (2, 2));
+    let partition = new_leader_partition(&disk, &committer, 0);
+    elect_leader(&partition, 2, 1, (2, 2));
     let (epoch, start) = (LeaderEpoch(1), Offset(7));
     partition.truncate_fully_and_start_at(epoch, start).unwrap();
     let options = BatchOptions { base_offset: Offset(5), leader_epoch: epoch, ..Default::default() };
@@ -431,7 +439,7 @@ fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
     assert_eq!(partition.high_watermark(), Offset(9));
     // Regression check: a move to another log directory started while there was nothing to copy. Appending this batch
     // to the future log used to take the destination directory offline.
-    let other = self::partition(&disk, &committer, 1);
+    let other = self::new_leader_partition(&disk, &committer, 1);
     let copy = &mut other.lock().log;
     copy.truncate_fully(nothing.base_offset).unwrap();
     let chunk = partition.read_for_future_log(Some(nothing.end_offset), 1 << 20).unwrap();
@@ -446,8 +454,8 @@ fn elected_follower_commits_just_replicated_records() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = partition(&disk, &committer, 0);
-    elect(&partition, 2, 1, (2, 2));
+    let partition = new_leader_partition(&disk, &committer, 0);
+    elect_leader(&partition, 2, 1, (2, 2));
     let mut builder = BatchBuilder::new(BatchOptions { leader_epoch: LeaderEpoch(1), ..Default::default() });
     builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
     assert_eq!(
@@ -455,7 +463,7 @@ fn elected_follower_commits_just_replicated_records() {
         Ok(true)
     );
     assert!(!run_group_commit(&disk, &committer));
-    elect(&partition, 1, 2, (1, 1));
+    elect_leader(&partition, 1, 2, (1, 1));
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
 }
@@ -466,7 +474,7 @@ fn elected_follower_commits_just_replicated_records() {
 fn single_replica_with_pagecache_durability_drops_state_of_completed_transactions() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
-    let partition = partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
+    let partition = new_leader_partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
     use_page_cache(&partition);
     let transaction @ (producer_id, producer_epoch) = (types::ProducerId(7), types::ProducerEpoch(0));
     let options =

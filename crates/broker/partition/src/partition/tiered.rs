@@ -1,13 +1,13 @@
 //! A partition whose older records are in tiered storage: what its leader may upload and delete, and which part of the
 //! log is remote.
 
-use super::{FoundOffset, Partition, State};
+use super::{FoundOffset, LockedPartitionState, Partition};
 use config::RestoreSource;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use types::{ApiError, LeaderEpoch, Offset, Timestamp};
 
-impl State {
+impl LockedPartitionState {
     /// Returns whether writes are blocked because it is not yet known which records are in tiered storage. The block
     /// also ends as soon as the log receives a record from another leader.
     pub(super) fn is_awaiting_remote_state(&self) -> bool {
@@ -50,7 +50,7 @@ impl Partition {
         let config = self.config.load();
         let Some(remote_log_config) = config.remote_log else { return Ok(None) };
         let mut state = self.lock();
-        if !state.replica.is_leader() || state.deleted || state.log.offline().is_some() {
+        if !state.replica.is_leader() || state.deleted || state.log.offline_error().is_some() {
             return Ok(None);
         }
         // An upload cannot be undone, so upload only records that can no longer change: they must not be part of an
@@ -128,20 +128,20 @@ impl Partition {
 
     /// Returns the aborted transactions whose markers are in the local log and that overlap the given remote offsets.
     pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
-        self.lock().log.aborted(from, upper)
+        self.lock().log.aborted_transactions(from, upper)
     }
 
     /// Returns the first offset on the leader's disk (KIP-405).
     pub fn earliest_local_offset(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         Ok(found_offset_at(&state, state.log.local_start()))
     }
 
     /// Returns the last offset in tiered storage (KIP-1005), or -1 if there is none.
     pub fn latest_tiered_offset(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         let has_some = state.log.remote_end_offset() > state.log.log_start();
         Ok(if has_some {
             found_offset_at(&state, Offset(state.log.remote_end_offset().0 - 1))
@@ -154,7 +154,7 @@ impl Partition {
     /// state is not known yet.
     pub fn earliest_pending_upload(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
-        state.check(epoch)?;
+        state.check_can_serve(epoch)?;
         if !state.is_remote_state_known || !self.is_tiered() {
             return Ok(OFFSET_NOT_FOUND);
         }
@@ -226,6 +226,6 @@ impl Partition {
 const OFFSET_NOT_FOUND: FoundOffset =
     FoundOffset { timestamp: Timestamp::NONE, offset: -1, epoch: Some(LeaderEpoch::NONE) };
 
-fn found_offset_at(state: &State, offset: Offset) -> FoundOffset {
+fn found_offset_at(state: &LockedPartitionState, offset: Offset) -> FoundOffset {
     FoundOffset { timestamp: Timestamp::NONE, offset: offset.0, epoch: state.log.epochs().epoch_for_offset(offset) }
 }

@@ -1,8 +1,8 @@
 //! Requests waiting on partitions. A request that waits for several partitions is woken once, and its commits are
 //! requested together.
 
-use super::{CommitQueueStatus, Event, Partition, wake_all};
-use log_dirs::{Commit, Committer};
+use super::{CommitQueueStatus, Partition, PartitionEvent, wake_all};
+use log_dirs::{Committer, GroupCommitMember};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
@@ -12,7 +12,7 @@ use types::{ApiError, AwaitedOffset, LeaderEpoch, NodeId, Offset};
 #[derive(Default)]
 pub struct Signal {
     /// The number of notifications still required to wake the request. At 0 or 1, the next one wakes it.
-    remaining: AtomicUsize,
+    remaining_notifications: AtomicUsize,
     /// Whether a partition has sent a notification although the request's condition may not be satisfied. The request
     /// must then check the condition itself.
     needs_recheck: AtomicBool,
@@ -28,14 +28,14 @@ impl Signal {
     }
 
     /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
-    pub fn wake_after(&self, times: usize) {
-        self.remaining.store(times, Ordering::Release);
+    pub fn wake_after_notifications(&self, times: usize) {
+        self.remaining_notifications.store(times, Ordering::Release);
     }
 
     /// Delivers one notification.
     pub fn notify_one(&self) {
         let less = |awaited: usize| Some(awaited.saturating_sub(1));
-        let before = self.remaining.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
+        let before = self.remaining_notifications.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|awaited| awaited <= 1) {
             match &self.callback {
                 Some(calls) => calls(),
@@ -58,7 +58,7 @@ impl Signal {
     /// is satisfied.
     pub fn is_fulfilled(&self) -> bool {
         // A partition sets `needs_recheck` before it notifies, so the count must be read first.
-        self.remaining.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
+        self.remaining_notifications.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
     }
 
     /// Waits until the request is woken. Returns immediately if it was woken since the last call.
@@ -83,7 +83,7 @@ impl Partition {
         if !committed {
             state.commit_waiters.push((awaited, Arc::clone(signal)));
             followers = self.on_commit_waiter_added(&mut state);
-            enqueue = state.queue(CommitQueueStatus::Immediate);
+            enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
         }
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
@@ -94,15 +94,15 @@ impl Partition {
     }
 
     /// Notifies `signal` once, after the next `event`.
-    pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
+    pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: PartitionEvent) {
         let mut state = self.lock();
         if !state.event_waiters.iter().any(|(known, watched)| Arc::ptr_eq(known, signal) && *watched == event) {
             state.event_waiters.push((Arc::clone(signal), event));
         }
-        let enqueue = if event == Event::Appended {
+        let enqueue = if event == PartitionEvent::Appended {
             CommitQueueStatus::NotQueued
         } else {
-            state.queue(CommitQueueStatus::Immediate)
+            state.raise_commit_status(CommitQueueStatus::Immediate)
         };
         drop(state);
         self.enqueue_commit(enqueue);
@@ -112,11 +112,11 @@ impl Partition {
     /// it already is.
     pub fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
-        if !state.replica.has_unsynced_records() || state.deleted || state.log.offline().is_some() {
+        if !state.replica.has_unsynced_records() || state.deleted || state.log.offline_error().is_some() {
             return false;
         }
-        state.event_waiters.push((Arc::clone(signal), Event::Durable));
-        let enqueue = state.queue(CommitQueueStatus::Immediate);
+        state.event_waiters.push((Arc::clone(signal), PartitionEvent::Durable));
+        let enqueue = state.raise_commit_status(CommitQueueStatus::Immediate);
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
@@ -131,11 +131,12 @@ impl Partition {
     pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
         let mut state = self.lock();
         let is_up_to_date = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
-        let is_idle =
-            is_up_to_date && state.check(LeaderEpoch::NONE).is_ok() && state.replica.is_fully_caught_up(follower);
+        let is_idle = is_up_to_date
+            && state.check_can_serve(LeaderEpoch::NONE).is_ok()
+            && state.replica.is_fully_caught_up(follower);
         if is_idle {
-            state.event_waiters.retain(|(_, watched)| *watched != Event::ChangedWhileIdle(follower));
-            state.event_waiters.push((Arc::new(signal), Event::ChangedWhileIdle(follower)));
+            state.event_waiters.retain(|(_, watched)| *watched != PartitionEvent::ChangedWhileIdle(follower));
+            state.event_waiters.push((Arc::new(signal), PartitionEvent::ChangedWhileIdle(follower)));
         }
         is_idle
     }
@@ -153,7 +154,7 @@ impl Partition {
 #[derive(Default)]
 pub struct CommitGroup {
     committer: Option<Arc<Committer>>,
-    members: Vec<Arc<dyn Commit>>,
+    members: Vec<Arc<dyn GroupCommitMember>>,
 }
 
 impl CommitGroup {
@@ -164,12 +165,12 @@ impl CommitGroup {
             self.request_commit();
             self.committer = Some(Arc::clone(&dir_context.committer));
         }
-        self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
+        self.members.push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
     }
 
     /// Returns the partitions whose commit has not been requested yet, so that the caller can commit them itself. They
     /// are all in the log directory of the partition that was added last.
-    pub fn into_partitions(mut self) -> Vec<Arc<dyn Commit>> {
+    pub fn into_partitions(mut self) -> Vec<Arc<dyn GroupCommitMember>> {
         self.committer = None;
         std::mem::take(&mut self.members)
     }

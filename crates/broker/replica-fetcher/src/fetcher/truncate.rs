@@ -3,11 +3,13 @@
 //! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
 
 use super::{Fetcher, REQUEST_TIMEOUT};
-use crate::Key;
+use crate::PartitionKey;
 use node_context::broker_config;
-use partition::flush::checkpoint;
+use partition::flush::write_offset_checkpoint;
 use partition::partition::{FetchPosition, Partition};
-use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use partition_log::checkpoint_name::{
+    CLEANER_CHECKPOINT_FILE, HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE,
+};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -35,7 +37,7 @@ impl Fetcher {
         shared: (LeaderEpoch, Offset),
     ) -> Result<(), Option<ApiError>> {
         let to = partition.prepare_truncation(epoch, shared)?;
-        self.checkpoint(partition, RECOVERY_POINT)?;
+        self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
         let before = partition.checkpoints();
         partition.truncate_to(epoch, to)?;
         // After an unclean election, truncation can lower the log start offset, the high watermark and the cleaner
@@ -45,10 +47,10 @@ impl Fetcher {
         for (name, has_fallen) in [
             (LOG_START, now.log_start < before.log_start),
             (HIGH_WATERMARK, now.high_watermark < before.high_watermark),
-            (CLEANER, now.compacted_to < before.compacted_to),
+            (CLEANER_CHECKPOINT_FILE, now.compacted_to < before.compacted_to),
         ] {
             if has_fallen {
-                self.checkpoint(partition, name)?;
+                self.write_checkpoint(partition, name)?;
             }
         }
         Ok(())
@@ -60,8 +62,10 @@ impl Fetcher {
         partition: &Partition,
         epoch: LeaderEpoch,
     ) -> Result<(), Option<ApiError>> {
-        let (start, end) =
-            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, LATEST_TIMESTAMP).await?);
+        let (start, end) = (
+            self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,
+            self.list_leader_offset(partition, LATEST_TIMESTAMP).await?,
+        );
         let Some(copied) = partition.fetch_position() else { return Ok(()) };
         if copied.log_end > end {
             return self.truncate_diverged(partition, epoch, (copied.last_epoch, end));
@@ -79,7 +83,7 @@ impl Fetcher {
     /// until its log start offset catches up, and their producer state and open transactions would remain.
     pub(super) fn has_unverifiable_prefix(
         &self,
-        key: Key,
+        key: PartitionKey,
         partition: &Partition,
         position: FetchPosition,
         start: Offset,
@@ -106,7 +110,7 @@ impl Fetcher {
         start: Offset,
     ) -> Result<(), Option<ApiError>> {
         partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-        self.checkpoint(partition, RECOVERY_POINT)?;
+        self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
         Ok(partition.truncate_fully_and_start_at(epoch, start)?)
     }
 
@@ -117,7 +121,7 @@ impl Fetcher {
     /// end of the segment.
     pub(super) async fn start_after_remote_log(
         &self,
-        key: Key,
+        key: PartitionKey,
         partition: &Partition,
         epoch: LeaderEpoch,
     ) -> Result<(), Option<ApiError>> {
@@ -131,17 +135,19 @@ impl Fetcher {
             value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         };
         let timestamp = if is_late { EARLIEST_PENDING_UPLOAD_TIMESTAMP } else { EARLIEST_LOCAL_TIMESTAMP };
-        let (log_start, timestamp) =
-            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, timestamp).await?);
+        let (log_start, timestamp) = (
+            self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,
+            self.list_leader_offset(partition, timestamp).await?,
+        );
         let before = Offset(timestamp.0 - 1);
         for (copied, of_last) in remote_logs.segments_containing(key, before) {
             if self.epoch_end(partition, of_last).await? < timestamp {
                 continue;
             }
-            let end = copied.segment.end();
+            let end = copied.segment.end_offset();
             let DerivedLogState { epochs, producers } = remote_logs.fetch_state(copied).await?;
             partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            self.checkpoint(partition, RECOVERY_POINT)?;
+            self.write_checkpoint(partition, RECOVERY_POINT_CHECKPOINT_FILE)?;
             partition.restart_after_remote(epoch, (end, log_start), &epochs, &producers)?;
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica's local log starts after the records in tiered storage");
             return Ok(());
@@ -152,8 +158,8 @@ impl Fetcher {
 
     /// Writes the checkpoint file `name` in the partition's log directory. The recovery point checkpoint must be
     /// written before the log is truncated.
-    fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), ApiError> {
-        checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
+    fn write_checkpoint(&self, partition: &Partition, name: &str) -> Result<(), ApiError> {
+        write_offset_checkpoint(&self.deps.replica_manager, partition.log_dir_index(), name).map_err(|error| {
             ApiError::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
         })
     }
@@ -187,7 +193,7 @@ impl Fetcher {
     }
 
     /// Looks up an offset in the leader's log with ListOffsets.
-    async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<ApiError>> {
+    async fn list_leader_offset(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<ApiError>> {
         let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
         let requested = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,

@@ -13,7 +13,7 @@ use types::Monotonic;
 pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
     /// The positions of the partitions that have been woken since a fetch last collected its partitions.
-    woken: Vec<usize>,
+    woken_positions: Vec<usize>,
     /// The number of partitions in the session.
     len: usize,
     /// The target interval at which each idle partition is woken by the sweep. The actual interval can be up to twice
@@ -26,7 +26,7 @@ pub(super) struct ActivePartitions {
 impl ActivePartitions {
     /// Creates a set with all `len` partitions active.
     pub(super) fn new(len: usize, now: Monotonic, period: Duration) -> Self {
-        Self { positions: (0..len).collect(), woken: Vec::new(), len, period, sweep_cursor: (0, now) }
+        Self { positions: (0..len).collect(), woken_positions: Vec::new(), len, period, sweep_cursor: (0, now) }
     }
 
     pub(super) fn mark_idle(&mut self, at: usize) {
@@ -37,7 +37,7 @@ impl ActivePartitions {
     pub(super) fn wake(&mut self, at: usize) {
         self.len = self.len.max(at + 1);
         if self.positions.insert(at) {
-            self.woken.push(at);
+            self.woken_positions.push(at);
         }
     }
 
@@ -51,12 +51,12 @@ impl ActivePartitions {
             self.positions.extend((next..next + due).map(|at| at % len));
             self.sweep_cursor = ((next + due) % len, now);
         }
-        self.woken.clear();
+        self.woken_positions.clear();
         self.positions.range(start..).chain(self.positions.range(..start)).copied()
     }
 
     /// Takes the positions woken while a fetch was waiting.
     pub(super) fn take_woken(&mut self) -> Vec<usize> {
-        std::mem::take(&mut self.woken)
+        std::mem::take(&mut self.woken_positions)
     }
 }

@@ -1,12 +1,14 @@
-use super::{FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
+use super::{
+    FetchKind, FetchSessions, PartitionKey, PartitionRequest, PartitionResponseSummary, SessionRequest, SessionTopic,
+};
 use std::time::Duration;
 use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
-fn key(partition: i32) -> PartitionKey {
+fn partition_key(partition: i32) -> PartitionKey {
     (SessionTopic::Id(Uuid(9)), partition)
 }
 
-fn request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
+fn session_request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
     let requested = PartitionRequest {
         fetch_offset: 0,
         current_leader_epoch: -1,
@@ -17,20 +19,20 @@ fn request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
     SessionRequest {
         session_id,
         epoch,
-        partitions: partitions.iter().map(|p| (key(*p), requested)).collect(),
-        forgotten: vec![],
+        partitions: partitions.iter().map(|p| (partition_key(*p), requested)).collect(),
+        forgotten_partitions: vec![],
         uses_topic_ids: true,
     }
 }
 
-fn empty_response(high_watermark: i64) -> Fetched {
-    Fetched { high_watermark, log_start: 0, must_respond: false, failed: false }
+fn empty_response(high_watermark: i64) -> PartitionResponseSummary {
+    PartitionResponseSummary { high_watermark, log_start: 0, must_respond: false, failed: false }
 }
 
 fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
-    let (kind, _) = sessions.start_fetch(Monotonic(0), request(0, 0, partitions)).unwrap();
+    let (kind, _) = sessions.start_fetch(Monotonic(0), session_request(0, 0, partitions)).unwrap();
     let FetchKind::Full(id) = kind else { panic!("{kind:?}") };
-    let responses: Vec<_> = partitions.iter().map(|p| (key(*p), empty_response(0))).collect();
+    let responses: Vec<_> = partitions.iter().map(|p| (partition_key(*p), empty_response(0))).collect();
     assert_eq!(sessions.record_response(kind, &responses), vec![true; partitions.len()]);
     id
 }
@@ -39,11 +41,14 @@ fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
 fn incremental_response_contains_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2]);
-    let (kind, all) = sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap();
+    let (kind, all) = sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap();
     assert_eq!((kind, all.len()), (FetchKind::Incremental(id), 3));
-    let busy = Fetched { must_respond: true, ..empty_response(0) };
+    let busy = PartitionResponseSummary { must_respond: true, ..empty_response(0) };
     assert_eq!(
-        sessions.record_response(kind, &[(key(0), empty_response(0)), (key(1), empty_response(5)), (key(2), busy)]),
+        sessions.record_response(
+            kind,
+            &[(partition_key(0), empty_response(0)), (partition_key(1), empty_response(5)), (partition_key(2), busy)]
+        ),
         [false, true, true]
     );
 }
@@ -53,11 +58,11 @@ fn incremental_response_contains_only_changed_partitions() {
 fn unchanged_partition_is_included_after_leader_epoch_change() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1]);
-    let mut next = request(id, 1, &[0, 1]);
+    let mut next = session_request(id, 1, &[0, 1]);
     next.partitions[1].1.current_leader_epoch = 4;
     let (kind, _) = sessions.start_fetch(Monotonic(0), next).unwrap();
     assert_eq!(
-        sessions.record_response(kind, &[(key(0), empty_response(0)), (key(1), empty_response(0))]),
+        sessions.record_response(kind, &[(partition_key(0), empty_response(0)), (partition_key(1), empty_response(0))]),
         [false, true]
     );
 }
@@ -66,12 +71,12 @@ fn unchanged_partition_is_included_after_leader_epoch_change() {
 fn incremental_fetch_updates_the_partitions_in_its_session() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1]);
-    let mut next = request(id, 1, &[2]);
-    next.forgotten = vec![key(0)];
+    let mut next = session_request(id, 1, &[2]);
+    next.forgotten_partitions = vec![partition_key(0)];
     let (_, all) = sessions.start_fetch(Monotonic(0), next).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2]);
-    let mut last = request(id, 2, &[]);
-    last.forgotten = vec![key(1), key(2)];
+    let mut last = session_request(id, 2, &[]);
+    last.forgotten_partitions = vec![partition_key(1), partition_key(2)];
     assert_eq!(sessions.start_fetch(Monotonic(0), last).unwrap(), (FetchKind::Sessionless, vec![]));
     assert!(sessions.is_empty());
 }
@@ -81,11 +86,11 @@ fn fetch_with_wrong_session_id_epoch_or_topic_id_usage_is_rejected() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0]);
     let code = |sessions: &mut FetchSessions, request| sessions.start_fetch(Monotonic(0), request).unwrap_err();
-    assert_eq!(code(&mut sessions, request(id, 7, &[])), ErrorCode::InvalidFetchSessionEpoch);
-    assert_eq!(code(&mut sessions, request(id.wrapping_add(1), 1, &[])), ErrorCode::FetchSessionIdNotFound);
-    let named = SessionRequest { uses_topic_ids: false, ..request(id, 1, &[]) };
+    assert_eq!(code(&mut sessions, session_request(id, 7, &[])), ErrorCode::InvalidFetchSessionEpoch);
+    assert_eq!(code(&mut sessions, session_request(id.wrapping_add(1), 1, &[])), ErrorCode::FetchSessionIdNotFound);
+    let named = SessionRequest { uses_topic_ids: false, ..session_request(id, 1, &[]) };
     assert_eq!(code(&mut sessions, named), ErrorCode::FetchSessionTopicIdError);
-    assert_eq!(sessions.start_fetch(Monotonic(0), request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
+    assert_eq!(sessions.start_fetch(Monotonic(0), session_request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
     assert!(sessions.is_empty(), "epoch -1 should close the session");
 }
 
@@ -93,16 +98,16 @@ fn fetch_with_wrong_session_id_epoch_or_topic_id_usage_is_rejected() {
 fn busy_partitions_do_not_starve_the_others() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2]);
-    let (kind, _) = sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap();
+    let (kind, _) = sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap();
     sessions.record_response(
         kind,
         &[
-            (key(0), Fetched { must_respond: true, ..empty_response(1) }),
-            (key(1), empty_response(0)),
-            (key(2), empty_response(0)),
+            (partition_key(0), PartitionResponseSummary { must_respond: true, ..empty_response(1) }),
+            (partition_key(1), empty_response(0)),
+            (partition_key(2), empty_response(0)),
         ],
     );
-    let (_, all) = sessions.start_fetch(Monotonic(0), request(id, 2, &[])).unwrap();
+    let (_, all) = sessions.start_fetch(Monotonic(0), session_request(id, 2, &[])).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2, 0]);
 }
 
@@ -112,12 +117,12 @@ fn full_session_cache_evicts_only_sessions_unused_for_two_minutes() {
     let mut sessions = FetchSessions::new(2, SeededRng::new(1));
     let first = open_session(&mut sessions, &[0]);
     open_session(&mut sessions, &[0]);
-    let rejected = sessions.start_fetch(Monotonic(0).plus_millis(119_999), request(0, 0, &[0])).unwrap();
+    let rejected = sessions.start_fetch(Monotonic(0).plus_millis(119_999), session_request(0, 0, &[0])).unwrap();
     assert_eq!(rejected.0, FetchKind::Sessionless);
-    let accepted = sessions.start_fetch(Monotonic(0).plus_millis(120_000), request(0, 0, &[0])).unwrap();
+    let accepted = sessions.start_fetch(Monotonic(0).plus_millis(120_000), session_request(0, 0, &[0])).unwrap();
     assert!(matches!(accepted.0, FetchKind::Full(_)));
     assert_eq!(sessions.len(), 2);
-    assert!(sessions.start_fetch(Monotonic(0), request(first, 1, &[])).is_err() || sessions.len() == 2);
+    assert!(sessions.start_fetch(Monotonic(0), session_request(first, 1, &[])).is_err() || sessions.len() == 2);
 }
 
 /// Covers attack S48 of `docs/internals/attacks.md`.
@@ -127,32 +132,32 @@ fn total_partitions_across_fetch_sessions_are_limited() {
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
     open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     // Two more partitions do not fit: the client is served without a session.
-    let started = sessions.start_fetch(Monotonic(0), request(0, 0, &[5, 6])).unwrap();
+    let started = sessions.start_fetch(Monotonic(0), session_request(0, 0, &[5, 6])).unwrap();
     assert_eq!((started.0, started.1.len()), (FetchKind::Sessionless, 2));
     // A session may grow while there is room. Beyond that, the client has to start over.
-    assert!(sessions.start_fetch(Monotonic(0), request(id, 1, &[7])).is_ok());
-    assert!(sessions.start_fetch(Monotonic(0), request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
+    assert!(sessions.start_fetch(Monotonic(0), session_request(id, 1, &[7])).is_ok());
+    assert!(sessions.start_fetch(Monotonic(0), session_request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
     assert_eq!(
-        sessions.start_fetch(Monotonic(0), request(id, 3, &[8])).unwrap_err(),
+        sessions.start_fetch(Monotonic(0), session_request(id, 3, &[8])).unwrap_err(),
         ErrorCode::FetchSessionIdNotFound
     );
     assert_eq!((sessions.len(), sessions.cached_partitions), (1, 5));
     // Closing a session, removing its partitions or evicting it frees capacity.
     let other = open_session(&mut sessions, &[0, 1, 2, 3, 4]);
-    let mut forgetful = request(other, 1, &[]);
-    forgetful.forgotten = vec![key(0), key(1)];
+    let mut forgetful = session_request(other, 1, &[]);
+    forgetful.forgotten_partitions = vec![partition_key(0), partition_key(1)];
     sessions.start_fetch(Monotonic(0), forgetful).unwrap();
     assert_eq!(sessions.cached_partitions, 8);
-    let later = Monotonic(0).plus_millis(super::EVICTION_AGE_MS + 1);
+    let later = Monotonic(0).plus_millis(super::MIN_EVICTION_AGE_MS + 1);
     assert!(matches!(
-        sessions.start_fetch(later, request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])),
+        sessions.start_fetch(later, session_request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])),
         Ok((FetchKind::Full(_), _))
     ));
     assert_eq!((sessions.len(), sessions.cached_partitions), (1, 8));
-    assert!(matches!(sessions.start_fetch(later, request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
+    assert!(matches!(sessions.start_fetch(later, session_request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
 }
 
-fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
+fn partition_indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
     partitions.iter().map(|(key, _)| key.1).collect()
 }
 
@@ -160,23 +165,26 @@ fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
 fn idle_partition_is_skipped_until_woken_or_requested() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
-    sessions.mark_idle(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
-    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap().1), [3]);
-    [1, 1, 3, 9].map(key).iter().for_each(|key| sessions.wake(id, key));
+    sessions.mark_idle(id, [0, 1, 2].map(partition_key).iter(), Monotonic(0), Duration::from_secs(5));
+    assert_eq!(partition_indexes(&sessions.start_fetch(Monotonic(0), session_request(id, 1, &[])).unwrap().1), [3]);
+    [1, 1, 3, 9].map(partition_key).iter().for_each(|key| sessions.wake(id, key));
     assert_eq!(
-        indexes(&sessions.take_woken(id)),
+        partition_indexes(&sessions.take_woken(id)),
         [1],
         "partition 3 is already in the waiting fetch, and partition 1 should be returned once"
     );
-    assert_eq!(indexes(&sessions.take_woken(id)), []);
-    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 2, &[0, 4])).unwrap().1), [0, 1, 3, 4]);
+    assert_eq!(partition_indexes(&sessions.take_woken(id)), []);
     assert_eq!(
-        indexes(&sessions.take_woken(id)),
+        partition_indexes(&sessions.start_fetch(Monotonic(0), session_request(id, 2, &[0, 4])).unwrap().1),
+        [0, 1, 3, 4]
+    );
+    assert_eq!(
+        partition_indexes(&sessions.take_woken(id)),
         [],
         "partitions that the fetch started with should not be reported as woken"
     );
-    let fewer = SessionRequest { forgotten: vec![key(0)], ..request(id, 3, &[]) };
-    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
+    let fewer = SessionRequest { forgotten_partitions: vec![partition_key(0)], ..session_request(id, 3, &[]) };
+    assert_eq!(partition_indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
 
 /// Idle partitions must still be read periodically. Otherwise the leader would remove a follower from the ISR just
@@ -191,9 +199,9 @@ fn every_idle_partition_is_swept_within_two_periods() {
         let (mut seen_ms, mut active, mut reads) = (vec![0; all.len()], all, 0);
         for (epoch, now_ms) in (1..).zip((0..10 * PERIOD_MS).step_by(step_ms)) {
             let now = Monotonic(0).plus_millis(now_ms);
-            let keys: Vec<PartitionKey> = active.into_iter().map(key).collect();
+            let keys: Vec<PartitionKey> = active.into_iter().map(partition_key).collect();
             sessions.mark_idle(id, keys.iter(), now, Duration::from_millis(PERIOD_MS as u64));
-            active = indexes(&sessions.start_fetch(now, request(id, epoch, &[])).unwrap().1);
+            active = partition_indexes(&sessions.start_fetch(now, session_request(id, epoch, &[])).unwrap().1);
             active.iter().for_each(|index| seen_ms[*index as usize] = now_ms);
             reads += active.len();
             assert!(

@@ -27,7 +27,7 @@ fn sole_replica(fsync: bool) -> Replica {
     replica
 }
 
-fn leader(isr: &[i32]) -> Replica {
+fn leader_replica(isr: &[i32]) -> Replica {
     let mut replica = Replica::new(NodeId(1), true, Offset(10), Offset(7));
     replica.reconfigure(true, 2);
     assert!(replica.apply_leader_and_isr(Monotonic(0), &leader_and_isr(1, isr)));
@@ -76,8 +76,8 @@ fn high_watermark_never_decreases_on_durability_change() {
 
 #[test]
 fn request_with_older_or_newer_leader_epoch_is_rejected() {
-    let mut replica = leader(&[1, 2, 3]);
-    let code = |replica: &Replica, epoch| replica.check(LeaderEpoch(epoch)).map_err(|error| error.code);
+    let mut replica = leader_replica(&[1, 2, 3]);
+    let code = |replica: &Replica, epoch| replica.check_leader_epoch(LeaderEpoch(epoch)).map_err(|error| error.code);
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(code(&replica, 5), Err(ErrorCode::UnknownLeaderEpoch));
     assert_eq!((code(&replica, 4), code(&replica, -1)), (Ok(()), Ok(())));
@@ -95,13 +95,13 @@ fn min_isr_is_capped_at_replication_factor() {
     let mut replica = sole_replica(true);
     replica.reconfigure(true, 3);
     assert_eq!(replica.check_min_isr(), Ok(()));
-    let replica = leader(&[1]);
+    let replica = leader_replica(&[1]);
     assert_eq!(replica.check_min_isr().map_err(|error| error.code), Err(ErrorCode::NotEnoughReplicas));
 }
 
 #[test]
 fn record_is_committed_when_whole_isr_has_it_on_disk() {
-    let mut replica = leader(&[1, 2, 3]);
+    let mut replica = leader_replica(&[1, 2, 3]);
     assert_eq!(replica.high_watermark(), Offset(7), "the followers' progress is not known yet");
     assert!(!replica.on_appended(Offset(20)));
     assert!(!replica.on_follower_fetch(at_ms(1), follower(2), Offset(20)));
@@ -113,7 +113,7 @@ fn record_is_committed_when_whole_isr_has_it_on_disk() {
 
 #[test]
 fn high_watermark_does_not_advance_under_min_isr() {
-    let mut replica = leader(&[1]);
+    let mut replica = leader_replica(&[1]);
     replica.on_appended(Offset(20));
     assert!(!replica.on_durable(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(7));
@@ -121,7 +121,7 @@ fn high_watermark_does_not_advance_under_min_isr() {
 
 #[test]
 fn leader_has_at_most_one_isr_proposal_pending() {
-    let mut replica = leader(&[1, 2]);
+    let mut replica = leader_replica(&[1, 2]);
     replica.on_appended(Offset(20));
     replica.on_durable(Offset(20));
     assert_eq!(replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true), None);
@@ -157,7 +157,7 @@ fn leader_has_at_most_one_isr_proposal_pending() {
 /// Records removed by DeleteRecords would reappear if a replica that still has them became the leader.
 #[test]
 fn follower_that_still_has_deleted_records_holds_back_low_watermark_and_cannot_join_isr() {
-    let mut replica = leader(&[1, 2]);
+    let mut replica = leader_replica(&[1, 2]);
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(20));
     }
@@ -193,13 +193,13 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
 /// A consumer may read from a follower only if that follower is in sync and has the record (KIP-392).
 #[test]
 fn read_replica_must_be_in_sync_and_have_the_record() {
-    let mut replica = leader(&[1, 2]);
+    let mut replica = leader_replica(&[1, 2]);
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(9));
     }
     assert_eq!(replica.read_replicas(Offset(8)).collect::<Vec<_>>(), [NodeId(2)]);
     assert_eq!(replica.read_replicas(Offset(9)).count(), 0);
-    assert_eq!(replica.lag(), 1);
+    assert_eq!(replica.max_follower_lag(), 1);
     replica.on_follower_log_start(NodeId(2), Offset(5));
     assert_eq!(
         [4, 5].map(|offset| replica.read_replicas(Offset(offset)).count()),
@@ -233,7 +233,7 @@ fn follower_fetches_past_durable_end_only_while_catching_up() {
 
 #[test]
 fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
-    let mut replica = leader(&[1, 2]);
+    let mut replica = leader_replica(&[1, 2]);
     replica.on_follower_fetch(at_ms(0), follower(3), Offset(10));
     assert!(!replica.is_fully_caught_up(NodeId(2)), "node 2 has not fetched yet");
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
@@ -253,7 +253,7 @@ fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
 /// stalled the partition until that node came back.
 #[test]
 fn dead_caught_up_follower_does_not_block_isr_expansion() {
-    let mut replica = leader(&[1]);
+    let mut replica = leader_replica(&[1]);
     replica.on_follower_fetch(at_ms(1), follower(2), Offset(10));
     replica.on_follower_fetch(at_ms(1), follower(3), Offset(10));
     let proposed_isr = |replica: &Replica, now, fenced| {

@@ -15,16 +15,16 @@ use types::{BrokerEpoch, NodeId, SeededRng, Uuid};
 /// The bits of a UUID that hold its version (RFC 9562).
 const UUID_VERSION_MASK: u128 = 0xf << 76;
 /// UUID version 8 is for custom use. Apache Kafka's random IDs have version 4.
-const VERSION_8: u128 = 8 << 76;
+const UUID_VERSION_8_BITS: u128 = 8 << 76;
 
 /// Returns a new incarnation ID with UUID version 8. That version tells the controller that this broker starts
 /// listening before it is unfenced. An Apache Kafka broker opens its listener only after it has been unfenced.
-pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
-    Uuid(Uuid::random(rng).0 & !UUID_VERSION_MASK | VERSION_8)
+pub(super) fn new_incarnation_id(rng: &mut SeededRng) -> Uuid {
+    Uuid(Uuid::random(rng).0 & !UUID_VERSION_MASK | UUID_VERSION_8_BITS)
 }
 
 fn listens_before_unfencing(incarnation: Uuid) -> bool {
-    incarnation.0 & UUID_VERSION_MASK == VERSION_8
+    incarnation.0 & UUID_VERSION_MASK == UUID_VERSION_8_BITS
 }
 
 /// Decides whether a refused connection means that a broker's process has ended.
@@ -87,7 +87,7 @@ impl BrokerLivenessWatches {
             if other.is_fenced() {
                 watched.watch = None;
             } else if watched.watch.is_none() {
-                watched.watch = watch(broker, other, Arc::clone(&watched.exit_detector));
+                watched.watch = watch_broker(broker, other, Arc::clone(&watched.exit_detector));
             }
         }
     }
@@ -104,7 +104,7 @@ fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> 
 /// If the broker's inter-broker listener is unknown, its first listener is watched instead. The controller may be
 /// unable to reach that listener at all, so a refused connection then counts as an exit only if an earlier connection
 /// succeeded.
-fn watch(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<WatchGuard> {
+fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<WatchGuard> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
     let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
@@ -126,14 +126,14 @@ mod tests {
     use super::ExitDetector;
     use super::SeededRng;
     use super::Uuid;
-    use super::incarnation;
     use super::listens_before_unfencing;
+    use super::new_incarnation_id;
 
     #[test]
     fn incarnation_ids_are_distinguishable_from_random_uuids() {
         let mut rng = SeededRng::new(1);
         for _ in 0..100 {
-            assert!(listens_before_unfencing(incarnation(&mut rng)));
+            assert!(listens_before_unfencing(new_incarnation_id(&mut rng)));
             assert!(!listens_before_unfencing(Uuid::random(&mut rng)));
         }
     }

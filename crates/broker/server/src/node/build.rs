@@ -3,10 +3,10 @@
 mod metadata_subscriber;
 
 use super::StartError;
-use super::dirs::Dirs;
+use super::dirs::LockedLogDirs;
 use crate::node::broker_liveness;
 use crate::node::environment::{Environment, Network};
-use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, Registration};
+use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use apis::Broker;
 use apis::api::DelayedFollowerFetches;
 use apis::api::service::ConnectionMetrics;
@@ -35,7 +35,7 @@ use protocol::messages::broker_registration_request::{self as registration, Brok
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
 use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
-use replica_fetcher::Replicas;
+use replica_fetcher::ReplicationManager;
 use replication::FetchSessions;
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -46,28 +46,28 @@ use telemetry::Metrics;
 use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 
 /// Listeners with the addresses that they are bound to.
-pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
+pub(super) type BoundListeners = Vec<(Listener, SocketAddr)>;
 
 /// An assembled node whose threads have not been started. It does no work until the caller runs its components.
 pub(super) struct UnstartedNode {
     pub(super) broker: Arc<Broker>,
-    pub(super) addresses: Addresses,
+    pub(super) addresses: BoundListeners,
     /// The listener sockets, bound but not yet listening, in the order of `addresses`. Empty if the node uses no
     /// sockets and receives request frames directly from its owner.
     pub(super) sockets: Vec<network::Listener>,
-    pub(super) registration: Registration,
+    pub(super) registration: RegistrationRequests,
     /// Whether the quorum may have other nodes. If so, the broker is not yet registered or serving.
     pub(super) is_cluster: bool,
 }
 
 /// Assembles the node. If it is the quorum's only voter, its broker is registered and unfenced when this returns.
-pub(super) fn build(
+pub(super) fn build_node(
     config: NodeConfig,
     environment: &Environment,
     progress: &Arc<RecoveryProgress>,
 ) -> Result<UnstartedNode, StartError> {
     let mut rng = SeededRng::new(environment.seed);
-    let dirs = Dirs::open(&config, environment, &mut rng)?;
+    let dirs = LockedLogDirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
     let built = assemble(&Arc::new(config), environment, progress, dirs, &mut rng);
     // If assembly failed, abandon the log directories. Otherwise the metadata log could wait forever for a commit that
@@ -79,14 +79,14 @@ pub(super) fn build(
 
 /// Creates the partition set from the directories found at startup. Partitions go offline when their log directory
 /// does.
-fn partitions(
+fn build_partitions(
     config: &Arc<NodeConfig>,
     environment: &Environment,
     progress: &Arc<RecoveryProgress>,
     (handles, found): (&Arc<Vec<LogDirHandle>>, FoundPartitionDirs),
     rng: SeededRng,
 ) -> Arc<Partitions> {
-    let preloader = Preloader::new(Arc::clone(&environment.workers), Arc::clone(progress));
+    let preloader = Preloader::new(Arc::clone(&environment.startup_runner), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
     let partitions =
         Partitions::new(config, Arc::clone(handles), found, preloader, environment.disabled_checks, clock, rng);
@@ -114,29 +114,31 @@ fn assemble(
     config: &Arc<NodeConfig>,
     environment: &Environment,
     progress: &Arc<RecoveryProgress>,
-    mut dirs: Dirs,
+    mut dirs: LockedLogDirs,
     rng: &mut SeededRng,
 ) -> Result<UnstartedNode, StartError> {
     let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
-    let partitions = partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
+    let partitions = build_partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
     let (authentication, remote_log_manager) =
         init_auth_and_tiering(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
     let peers = peer_connections(config, environment, &authentication);
-    let replicas = Replicas::new(config, Arc::clone(&peers.replicas));
+    let replicas = ReplicationManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
     let policies = ClientPolicies::new(config, clock, &replicas, &authentication)
         .map_err(|error| StartError::Configuration(error.into()))?;
     let subscriber = new_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
     let is_cluster = !quorum.is_sole_voter();
-    let controller = controller_link(&quorum, clock, &partitions, &peers);
-    let (incarnation, memory) = (broker_liveness::incarnation(rng), RequestMemory::new(config.request_memory_bytes));
+    let controller = build_controller_link(&quorum, clock, &partitions, &peers);
+    let (incarnation, memory) =
+        (broker_liveness::new_incarnation_id(rng), RequestMemory::new(config.request_memory_bytes));
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
-    let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
-    let registration = registration(config, &dirs, &addresses, incarnation);
-    let epoch = if is_cluster { BrokerEpoch::NONE } else { register(&controller, &registration)? };
+    let (addresses, sockets) =
+        bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
+    let registration = build_registration(config, &dirs, &addresses, incarnation);
+    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_sole_voter(&controller, &registration)? };
     let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -185,10 +187,10 @@ fn load_metadata(
     config: &Arc<NodeConfig>,
     environment: &Environment,
     progress: &RecoveryProgress,
-    dirs: &Dirs,
+    dirs: &LockedLogDirs,
     rng: &mut SeededRng,
 ) -> Result<raft_runtime::LoadedMetadata, StartError> {
-    let controller = controller(config, &dirs.cluster_id, rng);
+    let controller = build_controller(config, &dirs.cluster_id, rng);
     let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
     loaded.check_quorum_config(config).map_err(|error| StartError::Configuration(error.into()))?;
     Ok(loaded)
@@ -210,16 +212,16 @@ fn join_cluster(
 }
 
 /// Creates the link to the active controller, on this node or another.
-fn controller_link(
+fn build_controller_link(
     quorum: &Arc<MetadataQuorum>,
     clock: &Arc<dyn Clock>,
     partitions: &Arc<Partitions>,
     connections: &PeerConnections,
 ) -> ControllerClient {
     let controller_connections = ControllerConnections {
-        heartbeats: Arc::clone(&connections.heartbeats),
+        heartbeat_transport: Arc::clone(&connections.heartbeats),
         internal: Arc::clone(&connections.controller),
-        forwarded: Arc::clone(&connections.forwarding),
+        forwarding_transport: Arc::clone(&connections.forwarded_requests),
     };
     ControllerClient::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, controller_connections)
 }
@@ -289,8 +291,9 @@ fn quorum_dependencies(
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata directory should be one of the node's log directories");
     let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
-    let (peers, voter_change_peers) = (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarding));
-    QuorumDependencies { committer, wal: wal, clock: Arc::clone(clock), peers, voter_change_peers }
+    let (peer_transport, voter_change_transport) =
+        (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarded_requests));
+    QuorumDependencies { committer, wal, clock: Arc::clone(clock), peer_transport, voter_change_transport }
 }
 
 /// Creates the connections to the other nodes.
@@ -312,7 +315,7 @@ fn peer_connections(
     PeerConnections {
         heartbeats: quorum.with_separate_connections(format!("{id}-heartbeats"), controllers()),
         controller: quorum.with_separate_connections(format!("{id}-controller"), controllers()),
-        forwarding: quorum.with_separate_connections(format!("{id}-clients"), controllers()),
+        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), controllers()),
         liveness_probes: quorum.with_separate_connections(format!("{id}-signs"), brokers()),
         epochs: quorum.with_separate_connections(format!("{id}-epochs"), brokers()),
         transactions: quorum.with_separate_connections(format!("{id}-transactions"), brokers()),
@@ -330,7 +333,7 @@ fn group_protocols(config: &NodeConfig) -> GroupProtocols {
     GroupProtocols { consumer: has("consumer"), streams: has("streams") }
 }
 
-fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Controller {
+fn build_controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Controller {
     let settings = Settings {
         node_id: types::NodeId(config.node_id),
         cluster_id: cluster_id.to_owned(),
@@ -374,14 +377,14 @@ fn assign_directories(
     let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
         return Ok(());
     };
-    for request in partitions.assignments.requests(NodeId(config.node_id), known) {
+    for request in partitions.assignments.build_requests(NodeId(config.node_id), known) {
         controller.submit_and_sync(0, &request)?;
         partitions.assignments.mark_processed(&request);
     }
     Ok(())
 }
 
-fn controller_endpoints(config: &NodeConfig, addresses: &Addresses) -> Vec<NodeEndpoint> {
+fn controller_endpoints(config: &NodeConfig, addresses: &BoundListeners) -> Vec<NodeEndpoint> {
     let controllers = addresses.iter().filter(|(listener, _)| listener.is_controller);
     let endpoint = |(listener, address): &(Listener, SocketAddr)| NodeEndpoint {
         node: NodeId(config.node_id),
@@ -394,14 +397,14 @@ fn controller_endpoints(config: &NodeConfig, addresses: &Addresses) -> Vec<NodeE
     controllers.map(endpoint).collect()
 }
 
-fn bind(
+fn bind_listeners(
     config: &NodeConfig,
     network: Network,
     authentication: &Authentication,
     metrics: &Arc<Metrics>,
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
-) -> Result<(Addresses, Vec<network::Listener>), StartError> {
+) -> Result<(BoundListeners, Vec<network::Listener>), StartError> {
     let idle_ms = config.get_i64("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
     // Use the request memory limit as the limit for buffered responses too.
@@ -415,11 +418,12 @@ fn bind(
         options.response_memory = Arc::clone(&reply_memory);
         options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
-        let (opened, local) = open(&listener.bind, network, options).map_err(|source| StartError::Bind {
-            listener: listener.name.clone(),
-            address: format!("{}:{}", listener.bind.host, listener.bind.port),
-            source,
-        })?;
+        let (opened, local) =
+            bind_listener_socket(&listener.bind_endpoint, network, options).map_err(|source| StartError::Bind {
+                listener: listener.name.clone(),
+                address: format!("{}:{}", listener.bind_endpoint.host, listener.bind_endpoint.port),
+                source,
+            })?;
         addresses.push((listener.clone(), local));
         sockets.extend(opened);
     }
@@ -427,7 +431,7 @@ fn bind(
 }
 
 /// Opens a listener's socket, if sockets are in use, and returns its address.
-fn open(
+fn bind_listener_socket(
     bind: &Endpoint,
     network: Network,
     options: ListenerOptions,
@@ -435,15 +439,15 @@ fn open(
     let all = bind.host.is_empty();
     let opened = match network {
         Network::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
-        Network::Frames => return Ok((None, resolve(bind)?)),
-        Network::Sockets if all => network::Listener::reserve_wildcard(bind.port, options)?,
-        Network::Sockets => network::Listener::reserve(resolve(bind)?, options)?,
+        Network::Frames => return Ok((None, resolve_bind_address(bind)?)),
+        Network::Sockets if all => network::Listener::bind_wildcard_without_listening(bind.port, options)?,
+        Network::Sockets => network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?,
     };
     let local = opened.local_addr()?;
     Ok((Some(opened), local))
 }
 
-fn resolve(bind: &Endpoint) -> std::io::Result<SocketAddr> {
+fn resolve_bind_address(bind: &Endpoint) -> std::io::Result<SocketAddr> {
     let mut found = (bind.host.as_str(), bind.port).to_socket_addrs()?;
     found.next().ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
@@ -468,7 +472,12 @@ fn advertised_port(listener: &Listener, bound: SocketAddr) -> u16 {
 }
 
 /// Builds the registration that this node sends to the controller.
-fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarnation_id: Uuid) -> Registration {
+fn build_registration(
+    config: &NodeConfig,
+    dirs: &LockedLogDirs,
+    addresses: &BoundListeners,
+    incarnation_id: Uuid,
+) -> RegistrationRequests {
     let broker = config.roles.broker.then(|| BrokerRegistrationRequest {
         broker_id: config.node_id,
         cluster_id: Cow::Owned(dirs.cluster_id.clone()),
@@ -505,11 +514,14 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
     });
     let controller =
         config.roles.controller.then(|| controller_registration(config.node_id, incarnation_id, addresses));
-    Registration { broker, controller }
+    RegistrationRequests { broker, controller }
 }
 
 /// Registers the broker and controller of a sole voter and unfences the broker, all with one sync.
-fn register(controller: &ControllerClient, registration: &Registration) -> Result<BrokerEpoch, StartError> {
+fn register_sole_voter(
+    controller: &ControllerClient,
+    registration: &RegistrationRequests,
+) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
         registration.controller.as_ref().map(|request| controller.submit_and_sync(0, request)).transpose()?;
         return Ok(BrokerEpoch::NONE);
@@ -534,7 +546,7 @@ fn register(controller: &ControllerClient, registration: &Registration) -> Resul
 fn controller_registration(
     controller_id: i32,
     incarnation_id: Uuid,
-    addresses: &Addresses,
+    addresses: &BoundListeners,
 ) -> ControllerRegistrationRequest<'static> {
     let listeners = addresses.iter().filter(|(listener, _)| listener.is_controller);
     ControllerRegistrationRequest {

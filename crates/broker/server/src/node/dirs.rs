@@ -17,7 +17,7 @@ use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
 
 /// A node's locked log directories and their contents.
-pub(super) struct Dirs {
+pub(super) struct LockedLogDirs {
     pub(super) handles: Arc<Vec<LogDirHandle>>,
     pub(super) partition_dirs: FoundPartitionDirs,
     pub(super) cluster_id: String,
@@ -26,14 +26,14 @@ pub(super) struct Dirs {
     pub(super) previous_broker_epoch: BrokerEpoch,
 }
 
-impl Dirs {
+impl LockedLogDirs {
     /// Opens all of the node's log directories. A directory that fails to open is marked offline. Startup fails only if
     /// the metadata log directory fails to open, or if no directory for partition logs is left.
     pub(super) fn open(
         config: &NodeConfig,
         environment: &Environment,
         rng: &mut SeededRng,
-    ) -> Result<Dirs, StartError> {
+    ) -> Result<LockedLogDirs, StartError> {
         let mut paths = config.log_dirs.clone();
         if !paths.contains(&config.metadata_log_dir) {
             paths.push(config.metadata_log_dir.clone());
@@ -44,15 +44,15 @@ impl Dirs {
         let opened = opened.collect::<Result<Vec<_>, LogError>>()?;
         let last_epoch = previous_broker_epoch(&opened);
         let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
-        let (directory_id, recovery_point, clean_shutdown) = (Uuid::ZERO, Offset::ZERO, false);
-        let mut dirs = Dirs {
+        let (directory_id, recovery_point, was_clean_shutdown) = (Uuid::ZERO, Offset::ZERO, false);
+        let mut dirs = LockedLogDirs {
             handles: Arc::new(Vec::new()),
             partition_dirs: FoundPartitionDirs::default(),
             metadata: raft_runtime::MetadataDirState {
                 cluster_id: cluster_id.clone(),
                 directory_id,
                 recovery_point,
-                clean_shutdown,
+                was_clean_shutdown,
             },
             previous_broker_epoch: last_epoch,
             cluster_id,
@@ -68,7 +68,8 @@ impl Dirs {
             };
             handles.push(match opened {
                 Ok((mut dir, state)) => {
-                    let readied = ready(&mut dir, &state, rng).or_dir_failure(path == &config.metadata_log_dir)?;
+                    let readied =
+                        prepare_log_dir(&mut dir, &state, rng).or_dir_failure(path == &config.metadata_log_dir)?;
                     let handle = handle(dir, rng);
                     match readied {
                         Ok(()) => dirs.add_log_dir(config, at, &handle, &state),
@@ -99,13 +100,13 @@ impl Dirs {
         let point = |tp: &TopicPartition| offset_in(&state.recovery_points, tp);
         if dir.path() == config.metadata_log_dir {
             let id = dir.meta().directory_id.unwrap_or(Uuid::ZERO);
-            (self.metadata.directory_id, self.metadata.clean_shutdown) = (id, is_clean_shutdown);
+            (self.metadata.directory_id, self.metadata.was_clean_shutdown) = (id, is_clean_shutdown);
             self.metadata.recovery_point = point(&TopicPartition::new(METADATA_TOPIC, 0));
         }
         for (name, partition) in &state.partitions {
             match partition {
                 PartitionDir::Live(_) if name == METADATA_DIR => {}
-                PartitionDir::Live(tp) if !is_canonical(name, tp) => {
+                PartitionDir::Live(tp) if !is_canonical_dir_name(name, tp) => {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
@@ -154,14 +155,14 @@ impl Dirs {
 }
 
 /// Returns whether `name` is the canonical directory name of the partition.
-fn is_canonical(name: &str, tp: &TopicPartition) -> bool {
+fn is_canonical_dir_name(name: &str, tp: &TopicPartition) -> bool {
     *name == tp.to_string()
 }
 
 /// Returns the partitions that have a directory in a log directory.
 fn live_partitions(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
     state.partitions.iter().filter_map(|(name, dir)| match dir {
-        PartitionDir::Live(tp) => is_canonical(name, tp).then_some(tp),
+        PartitionDir::Live(tp) => is_canonical_dir_name(name, tp).then_some(tp),
         PartitionDir::Deleted(_) | PartitionDir::Future(_) | PartitionDir::Stray(_) => None,
     })
 }
@@ -268,7 +269,7 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
 }
 
 /// Prepares a log directory for use, before any of its logs is opened.
-fn ready(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(), LogError> {
+fn prepare_log_dir(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(), LogError> {
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }
@@ -287,9 +288,9 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         }
         return Ok(());
     }
-    let partition_log::WalReplayStats { blocks, bytes, segments, skipped_segments } = dir.replay_wal()?;
-    if blocks > 0 {
-        tracing::info!(dir = %dir_path, blocks, bytes, segments, "recovered records from the write-ahead file");
+    let partition_log::WalReplayStats { block_count, bytes, segments, skipped_segments } = dir.replay_wal()?;
+    if block_count > 0 {
+        tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
         tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: another process continued the log without them");

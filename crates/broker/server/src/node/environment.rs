@@ -24,7 +24,7 @@ pub struct Environment {
     /// The tiered storage dependencies. If `None`, they come from the node's config.
     pub tiered_storage: Option<TieredStorageDeps>,
     /// The threads that open logs at startup.
-    pub workers: Arc<dyn ParallelRunner>,
+    pub startup_runner: Arc<dyn ParallelRunner>,
     /// The seed for all of the node's randomness.
     pub seed: u64,
     /// The size in bytes of one area of a log directory's write-ahead file. Each file consists of two areas.
@@ -59,9 +59,9 @@ impl ParallelRunner for SequentialExecutor {
 
 /// Runs each task on its own short-lived thread.
 #[derive(Clone, Copy, Debug)]
-struct Threads;
+struct ThreadPerTaskRunner;
 
-impl ParallelRunner for Threads {
+impl ParallelRunner for ThreadPerTaskRunner {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         std::thread::scope(|scope| {
             for at in 1..count {
@@ -101,7 +101,7 @@ impl Environment {
             network: Network::Sockets,
             peer_connections: None,
             tiered_storage: None,
-            workers: Arc::new(Threads),
+            startup_runner: Arc::new(ThreadPerTaskRunner),
             seed,
             wal_area_bytes: partition_log::AREA_BYTES,
             disabled_checks: DisabledSafetyChecks::default(),

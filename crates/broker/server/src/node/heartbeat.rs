@@ -7,7 +7,7 @@
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
 use super::interval::Interval;
-use super::lifecycle::{Lifecycle, Registration};
+use super::lifecycle::{Lifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
 use apis::Broker;
 use controller::{Controller, VersionedRecord};
@@ -26,7 +26,7 @@ const ASSIGN_TIMEOUT: Duration = Duration::from_secs(10);
 type ControllerTask = fn(&Controller, Timestamp) -> Vec<VersionedRecord>;
 
 /// The state of the heartbeat thread.
-pub(super) struct Heartbeat {
+pub(super) struct HeartbeatThreadState {
     broker: Arc<Broker>,
     lifecycle: Lifecycle,
     requests: BackgroundRequests,
@@ -37,8 +37,8 @@ pub(super) struct Heartbeat {
     controller_tasks: [(Interval, ControllerTask); 4],
 }
 
-impl Heartbeat {
-    pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
+impl HeartbeatThreadState {
+    pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
         let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
         let every = |interval_ms| Interval::new(now, interval_ms);
         let balance_ms = match config.value("auto.leader.rebalance.enable") {
@@ -80,7 +80,7 @@ impl Heartbeat {
         quorum.fence_brokers()?;
         for (interval, task) in &mut self.controller_tasks {
             if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
-                interval.retry(now);
+                interval.retry_on_next_tick(now);
             }
         }
         Ok(())
@@ -94,7 +94,8 @@ impl Heartbeat {
         if epoch < 0 || Arc::strong_count(&self.dir_assignment_token) > 1 {
             return;
         }
-        let requests = self.broker.replica_manager.partitions.assignments.requests(self.broker.context.node_id, epoch);
+        let requests =
+            self.broker.replica_manager.partitions.assignments.build_requests(self.broker.context.node_id, epoch);
         if requests.is_empty() {
             return;
         }

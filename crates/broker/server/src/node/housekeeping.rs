@@ -6,7 +6,7 @@ use super::interval::Interval;
 use apis::Broker;
 use log_dirs::LogDirHandle;
 use node_context::lifecycle_stage;
-use partition::flush::checkpoint;
+use partition::flush::write_offset_checkpoint;
 use partition_log::checkpoint_name;
 use raft_runtime::SnapshotPolicy;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl HousekeepingState {
         }
         if self.recovery_points.is_due(now) {
             self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_checkpoint());
-            self.snapshot(wall);
+            self.maybe_snapshot_metadata(wall);
         }
         if self.memory_release_interval.is_due(now) {
             (self.broker.context.release_memory)(false);
@@ -104,7 +104,9 @@ impl HousekeepingState {
         for (at, handle) in
             self.broker.replica_manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline())
         {
-            if let Err(error) = checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK) {
+            if let Err(error) =
+                write_offset_checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK)
+            {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.report_failure(&error);
             }
@@ -125,7 +127,7 @@ impl HousekeepingState {
         }
     }
 
-    fn snapshot(&self, wall: Timestamp) {
+    fn maybe_snapshot_metadata(&self, wall: Timestamp) {
         let policy = SnapshotPolicy::from_config(&self.broker.context.config);
         if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
             tracing::error!(%error, "failed to write a metadata snapshot");
@@ -135,7 +137,7 @@ impl HousekeepingState {
     fn enforce_retention(&self, now: Monotonic, wall: Timestamp) {
         for partition in self.broker.replica_manager.partitions.all() {
             if let Some(deletion) = partition.run_maintenance(now, wall) {
-                self.broker.replica_manager.log_dirs[partition.dir()].deletions.add(deletion);
+                self.broker.replica_manager.log_dirs[partition.log_dir_index()].deletions.add(deletion);
             }
             partition.release_files();
         }

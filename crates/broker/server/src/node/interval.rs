@@ -23,7 +23,7 @@ impl Interval {
     }
 
     /// Makes the work due again at the next tick.
-    pub(super) fn retry(&mut self, now: Monotonic) {
+    pub(super) fn retry_on_next_tick(&mut self, now: Monotonic) {
         self.next = now;
     }
 }

@@ -36,13 +36,13 @@ pub(super) const REGISTRATION_VERSION: i16 = 4;
 /// The BrokerHeartbeat version that includes cordoned log directories.
 pub(crate) const HEARTBEAT_VERSION: i16 = 2;
 /// The timeout for requests to the controller.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
 const RETRY_MS: i64 = 50;
 
 /// A node's registration requests.
 #[derive(Clone, Debug)]
-pub(crate) struct Registration {
+pub(crate) struct RegistrationRequests {
     /// The broker registration; `None` on a controller-only node.
     pub(crate) broker: Option<BrokerRegistrationRequest<'static>>,
     /// The controller registration; `None` on a broker-only node.
@@ -64,14 +64,14 @@ enum Stage {
 /// The broker lifecycle state machine.
 pub(crate) struct Lifecycle {
     broker: Arc<Broker>,
-    registration: Registration,
+    registration: RegistrationRequests,
     stage: Stage,
     next: Monotonic,
     interval_ms: i64,
     /// The number of offline log directories reported in the last heartbeat.
-    reported_offline_dirs: usize,
+    reported_offline_dir_count: usize,
     /// The metadata offset reported in the last heartbeat.
-    reported_offset: i64,
+    reported_metadata_offset: i64,
     /// The error of the last registration or heartbeat, if it failed.
     last_error: Option<ApiError>,
     deadlines: RegistrationDeadlines,
@@ -79,24 +79,24 @@ pub(crate) struct Lifecycle {
     listeners: PendingListeners,
     /// The earliest time at which the next heartbeat may be broadcast to all voters. Heartbeats are broadcast when this
     /// node may not know the active controller.
-    next_broadcast: Monotonic,
+    next_broadcast_at: Monotonic,
 }
 
 impl Lifecycle {
     /// Creates the lifecycle. The broker counts as already registered if its epoch is known.
-    pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
             stage: if is_known { Stage::Registered } else { Stage::New },
             next: broker.context.clock.monotonic(),
             interval_ms: broker.context.config.get_i64("broker.heartbeat.interval.ms"),
-            reported_offline_dirs: 0,
-            reported_offset: -1,
+            reported_offline_dir_count: 0,
+            reported_metadata_offset: -1,
             last_error: None,
             deadlines: RegistrationDeadlines::default(),
             registrar: ControllerRegistrar::default(),
             listeners,
-            next_broadcast: broker.context.clock.monotonic(),
+            next_broadcast_at: broker.context.clock.monotonic(),
             registration,
             broker,
         }
@@ -130,7 +130,7 @@ impl Lifecycle {
             Stage::New if now >= self.next => self.register(now, requests),
             // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
             Stage::Registered
-                if now >= self.next || offline.len() != self.reported_offline_dirs || is_leaving || is_awaited =>
+                if now >= self.next || offline.len() != self.reported_offline_dir_count || is_leaving || is_awaited =>
             {
                 self.send_heartbeat(now, offline, is_leaving, requests);
             }
@@ -150,14 +150,14 @@ impl Lifecycle {
             Stage::Registered => false,
             Stage::New | Stage::Registering(_) | Stage::ControllerRegistered => return,
         };
-        if now >= self.next_broadcast
-            && (is_overdue || self.last_error.is_some() || self.broker.context.quorum.is_busy())
+        if now >= self.next_broadcast_at
+            && (is_overdue || self.last_error.is_some() || self.broker.context.quorum.is_lock_held())
         {
-            self.next_broadcast = now.plus_millis(self.interval_ms);
+            self.next_broadcast_at = now.plus_millis(self.interval_ms);
             self.broker.context.controller.broadcast_heartbeat(
                 HEARTBEAT_VERSION,
-                &self.broker.replica_manager.heartbeat(offline),
-                TIMEOUT,
+                &self.broker.replica_manager.build_heartbeat_request(offline),
+                CONTROLLER_REQUEST_TIMEOUT,
             );
         }
     }
@@ -208,7 +208,7 @@ impl Lifecycle {
         let leaves = |other: &BrokerRegistration| {
             other.is_shutting_down() && !other.is_fenced() && other.node() != self.broker.context.node_id
         };
-        image.provenance().offset.0 > self.reported_offset && image.brokers().any(leaves)
+        image.provenance().offset.0 > self.reported_metadata_offset && image.brokers().any(leaves)
     }
 
     fn register(&mut self, now: Monotonic, requests: &mut BackgroundRequests) {
@@ -222,9 +222,12 @@ impl Lifecycle {
                 None => Ok(()),
             };
             let response = match (controller, &request.broker) {
-                (Ok(()), Some(request)) => {
-                    broker.context.controller.send_request(REGISTRATION_VERSION, request, TIMEOUT).await.map(Some)
-                }
+                (Ok(()), Some(request)) => broker
+                    .context
+                    .controller
+                    .send_request(REGISTRATION_VERSION, request, CONTROLLER_REQUEST_TIMEOUT)
+                    .await
+                    .map(Some),
                 (Ok(()), None) => Ok(None),
                 (Err(error), _) => Err(error),
             };
@@ -272,9 +275,10 @@ impl Lifecycle {
         want_shut_down: bool,
         requests: &mut BackgroundRequests,
     ) {
-        self.reported_offline_dirs = offline.len();
-        let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.replica_manager.heartbeat(offline) };
-        self.reported_offset = request.current_metadata_offset;
+        self.reported_offline_dir_count = offline.len();
+        let request =
+            BrokerHeartbeatRequest { want_shut_down, ..self.broker.replica_manager.build_heartbeat_request(offline) };
+        self.reported_metadata_offset = request.current_metadata_offset;
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {
             return self.broker.context.halt.set(error.to_string());
@@ -282,7 +286,9 @@ impl Lifecycle {
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
         requests.add(async move {
-            drop(sender.send(broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, TIMEOUT).await));
+            drop(sender.send(
+                broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT).await,
+            ));
         });
         self.stage = Stage::AwaitingHeartbeat(receiver);
         self.next = now.plus_millis(self.interval_ms);

@@ -12,7 +12,7 @@
 use super::{StartError, scrape};
 use apis::Broker;
 use http_server::{
-    Body, Limits, ListenError, Listener, ListenerOptions, Request, Response, ResponseWithHeaders, Service,
+    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response, ResponseWithHeaders, Service,
 };
 use log_dirs::RecoveryProgress;
 use parking_lot::Mutex;
@@ -32,15 +32,21 @@ pub(crate) struct MonitoredNode {
 }
 
 /// Serves `address` until the result is dropped. Does nothing if `address` is empty.
-pub(super) fn start(address: &str, observed: Arc<MonitoredNode>) -> Result<Option<Service>, StartError> {
+pub(super) fn start_metrics_listener(
+    address: &str,
+    observed: Arc<MonitoredNode>,
+) -> Result<Option<Service>, StartError> {
     if address.is_empty() {
         return Ok(None);
     }
-    let limits =
-        Limits { connections: CONNECTIONS_MAX, connections_per_address: MAX_CONNECTIONS_PER_IP, ..Limits::default() };
+    let limits = ListenerLimits {
+        connections: CONNECTIONS_MAX,
+        max_connections_per_address: MAX_CONNECTIONS_PER_IP,
+        ..ListenerLimits::default()
+    };
     // Skip the listener's own check for insecure ports, because config validation has already checked which ports are
     // reachable from other machines.
-    let options = ListenerOptions { allow_insecure: true, limits, ..ListenerOptions::default() };
+    let options = ListenerOptions { allow_unauthenticated_remote: true, limits, ..ListenerOptions::default() };
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
             StartError::Bind { listener: "thalweg.metrics.listen".into(), address, source }
@@ -66,7 +72,7 @@ impl MonitoredNode {
         let response = match request.path.as_str() {
             _ if request.method != "GET" => Response::text(405, "only GET is supported"),
             "/metrics" => match request.set_authenticated(None) {
-                Ok(()) => self.metrics(&services).await,
+                Ok(()) => self.metrics_response(&services).await,
                 Err(rejected) => rejected.into(),
             },
             "/healthz" => match broker.and_then(|broker| broker.replica_manager.unhealthy_reason()) {
@@ -85,7 +91,7 @@ impl MonitoredNode {
         ResponseWithHeaders { response, headers: vec![("connection", "close".to_owned())] }
     }
 
-    async fn metrics(&self, services: &[ServiceStatus]) -> Response {
+    async fn metrics_response(&self, services: &[ServiceStatus]) -> Response {
         let text = match self.broker.get() {
             Some(broker) => scrape::render_all(broker, services).await,
             None => scrape::render(self.recovery_progress.metrics()),
@@ -105,8 +111,9 @@ mod tests {
     async fn idle_connections_do_not_block_health_probes() {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
         let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
-        let service =
-            start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("the listener should be running");
+        let service = start_metrics_listener("127.0.0.1:0", Arc::new(observed))
+            .expect("loopback")
+            .expect("the listener should be running");
         let mut idle_connections = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle_connections.push(TcpStream::connect(service.address()).await.expect("connects"));

@@ -50,7 +50,7 @@ impl OnDemandThread {
     pub(super) fn join(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Finished);
         if let State::Running(thread) = state {
-            super::join(thread);
+            super::join_thread(thread);
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(super) struct PendingListeners {
     /// The name, address and opener of each reserved listener.
-    reserved: Vec<(String, String, ReservedSocket)>,
+    reserved_sockets: Vec<(String, String, ReservedSocket)>,
     accepting: watch::Sender<bool>,
 }
 
@@ -22,18 +22,18 @@ impl PendingListeners {
     pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
         let address = listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string());
         let opener = listener.listen_handle().map_err(|source| bind_error(name, &address, source))?;
-        self.reserved.push((name.to_owned(), address, opener));
+        self.reserved_sockets.push((name.to_owned(), address, opener));
         Ok(())
     }
 
     /// Returns a receiver that turns true when acceptors may run.
-    pub(super) fn accepting(&self) -> watch::Receiver<bool> {
+    pub(super) fn subscribe_to_accepting(&self) -> watch::Receiver<bool> {
         self.accepting.subscribe()
     }
 
     /// Starts listening. Does nothing on later calls.
     pub(super) fn listen(&mut self) -> Result<(), StartError> {
-        let mut reserved = self.reserved.drain(..);
+        let mut reserved = self.reserved_sockets.drain(..);
         reserved
             .try_for_each(|(name, address, opener)| opener.listen().map_err(|error| bind_error(&name, &address, error)))
     }

@@ -27,7 +27,7 @@ struct SchedAttr {
 }
 
 /// Sets the calling thread's scheduling attributes. Returns false if the kernel or a sandbox rejects the call.
-fn set(attributes: SchedAttr) -> bool {
+fn set_sched_attr(attributes: SchedAttr) -> bool {
     let attributes = SchedAttr { size: size_of::<SchedAttr>() as u32, ..attributes };
     // SAFETY: the pointer refers to a live value with the layout that the kernel documents and with its size field set.
     // The kernel does not retain it. PID 0 is the calling thread.
@@ -38,7 +38,7 @@ fn set(attributes: SchedAttr) -> bool {
 pub(crate) fn lower_priority() {
     // Keep the current nice value if it is already higher, as it is when the whole process was started at low priority.
     let nice = rustix::process::getpriority_process(None).map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
-    if !set(SchedAttr { nice, runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64, ..SchedAttr::default() }) {
+    if !set_sched_attr(SchedAttr { nice, runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64, ..SchedAttr::default() }) {
         // Fall back to `setpriority` if `sched_setattr` is rejected. If that fails too, this thread keeps the same
         // priority as all others.
         let _ = rustix::process::setpriority_process(None, nice);
@@ -56,7 +56,7 @@ pub(super) fn set_idle_priority(only: bool) {
 
 fn enter_sched_idle() {
     // On failure the priority is unchanged.
-    let _ = set(SchedAttr { policy: libc::SCHED_IDLE as u32, ..SchedAttr::default() });
+    let _ = set_sched_attr(SchedAttr { policy: libc::SCHED_IDLE as u32, ..SchedAttr::default() });
 }
 
 /// Returns whether a thread can leave `SCHED_IDLE` again, which needs privileges or a sufficient `RLIMIT_NICE`. Tested
@@ -69,7 +69,7 @@ fn can_leave_sched_idle() -> bool {
     static CAN_LEAVE_IDLE: OnceLock<bool> = OnceLock::new();
     let tried = || {
         enter_sched_idle();
-        set(SchedAttr { nice: BACKGROUND_NICE, ..SchedAttr::default() })
+        set_sched_attr(SchedAttr { nice: BACKGROUND_NICE, ..SchedAttr::default() })
     };
     *CAN_LEAVE_IDLE.get_or_init(|| std::thread::spawn(tried).join().unwrap_or(false))
 }

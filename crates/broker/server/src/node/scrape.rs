@@ -22,32 +22,32 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     let image = broker.context.image();
     let series_max = usize::try_from(broker.context.config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let mut out = PrometheusWriter::new(series_max);
-    process::write(&mut out);
+    process::write_process_metrics(&mut out);
     process::write_services(services, &mut out);
     write_node_metrics(broker, &image, &mut out);
     write_traffic_metrics(broker, &image, &mut out);
-    let partition_lags = groups::write(broker, series_max, &mut out).await;
+    let partition_lags = groups::write_coordinated_groups(broker, series_max, &mut out).await;
     write_partition_metrics(&leader_partitions(broker, &image), &mut out);
     groups::write_kminion_lag(&partition_lags, &mut out);
     for (metric, series) in &broker.client_telemetry.collect_series(broker.context.clock.monotonic()) {
         out.write_client_metric(metric, series);
     }
     let (exported, left_out) = out.finish();
-    set(&broker.context.metrics.omitted_series, left_out);
+    set_gauge(&broker.context.metrics.omitted_series, left_out);
     render(&broker.context.metrics) + &exported
 }
 
-fn set(gauge: &Gauge, value: impl TryInto<i64>) {
+fn set_gauge(gauge: &Gauge, value: impl TryInto<i64>) {
     gauge.set(value.try_into().unwrap_or(i64::MAX));
 }
 
 /// Updates the node's gauges.
 fn update_gauges(broker: &Broker) {
     let (metrics, partitions) = (&broker.context.metrics, broker.replica_manager.partitions.all());
-    set(&metrics.partitions, partitions.len());
-    set(&metrics.log_size_bytes, partitions.iter().map(|partition| partition.size_bytes()).sum::<u64>());
-    set(&metrics.offline_log_dirs, broker.replica_manager.log_dirs.iter().filter(|dir| dir.is_offline()).count());
-    set(
+    set_gauge(&metrics.partitions, partitions.len());
+    set_gauge(&metrics.log_size_bytes, partitions.iter().map(|partition| partition.size_bytes()).sum::<u64>());
+    set_gauge(&metrics.offline_log_dirs, broker.replica_manager.log_dirs.iter().filter(|dir| dir.is_offline()).count());
+    set_gauge(
         &metrics.full_log_dirs,
         broker.replica_manager.log_dirs.iter().filter(|dir| dir.space_budget.is_full()).count(),
     );
@@ -62,8 +62,8 @@ fn update_gauges(broker: &Broker) {
         .set(i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX));
     update_replica_gauges(broker);
     metrics.metadata_offset.set(broker.context.quorum.borrow_image().provenance().offset.0);
-    set(&metrics.request_memory, broker.request_memory.used_bytes());
-    set(&metrics.memory_waiters, broker.request_memory.waiter_count());
+    set_gauge(&metrics.request_memory, broker.request_memory.used_bytes());
+    set_gauge(&metrics.memory_waiters, broker.request_memory.waiter_count());
 }
 
 /// Counts this node's leaders and replicas. On the active controller, also updates the cluster-wide counts.
@@ -82,17 +82,17 @@ fn update_replica_gauges(broker: &Broker) {
             if let Some(partition) =
                 broker.replica_manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1)
             {
-                let (is_short, behind) = partition.lag();
+                let (is_short, behind) = partition.under_min_isr_and_max_lag();
                 short += usize::from(is_short);
                 lag = lag.max(behind);
             }
         }
     }
-    set(&replicas.leader_count, led);
-    set(&replicas.under_replicated, under_replicated);
-    set(&replicas.under_min_isr, short);
-    set(&replicas.offline_partitions, offline);
-    set(&replicas.fenced_brokers, image.brokers().filter(|broker| is_active && broker.is_fenced()).count());
+    set_gauge(&replicas.leader_count, led);
+    set_gauge(&replicas.under_replicated_partitions, under_replicated);
+    set_gauge(&replicas.under_min_isr_partitions, short);
+    set_gauge(&replicas.offline_partitions, offline);
+    set_gauge(&replicas.fenced_brokers, image.brokers().filter(|broker| is_active && broker.is_fenced()).count());
     replicas.lag_records.set(lag);
     replicas.active_controller.set(i64::from(is_active));
 }
@@ -114,8 +114,8 @@ fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut Promethe
         ("kafka_log_logmanager_offlinelogdirectorycount", &metrics.offline_log_dirs),
         ("kafka_server_replicamanager_leadercount", &replicas.leader_count),
         ("kafka_server_replicamanager_partitioncount", &metrics.partitions),
-        ("kafka_server_replicamanager_underreplicatedpartitions", &replicas.under_replicated),
-        ("kafka_server_replicamanager_underminisrpartitioncount", &replicas.under_min_isr),
+        ("kafka_server_replicamanager_underreplicatedpartitions", &replicas.under_replicated_partitions),
+        ("kafka_server_replicamanager_underminisrpartitioncount", &replicas.under_min_isr_partitions),
     ] {
         out.write(name, [([], gauge.get())]);
     }
@@ -129,13 +129,13 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
         .filter_map(|topic| Some((topic.name(), broker.replica_manager.partitions.traffic(topic.id())?)));
     let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
     let (metrics, produces, fetches) = (&broker.context.metrics, 0, 1);
-    type Count = fn(&TopicTraffic) -> &Counter;
-    let rows: [(&str, u64, Count); 5] = [
+    type TrafficCounterAccessor = fn(&TopicTraffic) -> &Counter;
+    let rows: [(&str, u64, TrafficCounterAccessor); 5] = [
         ("bytesin", metrics.produced_bytes.get(), |traffic| &traffic.produced_bytes),
         ("bytesout", metrics.fetched_bytes.get(), |traffic| &traffic.fetched_bytes),
         ("messagesin", metrics.produced_records.get(), |traffic| &traffic.produced_records),
-        ("totalproducerequests", metrics.requests(produces), |traffic| &traffic.produced_batches),
-        ("totalfetchrequests", metrics.requests(fetches), |traffic| &traffic.fetches),
+        ("totalproducerequests", metrics.request_count(produces), |traffic| &traffic.produced_batches),
+        ("totalfetchrequests", metrics.request_count(fetches), |traffic| &traffic.fetches),
     ];
     for (name, all, count) in rows {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
@@ -189,8 +189,8 @@ fn leader_partitions<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Leade
 fn write_partition_metrics(led: &[LeaderPartitionStats<'_>], out: &mut PrometheusWriter) {
     let first = led.iter().filter(|one| one.index == 0);
     out.write("kafka_topic_partitions", first.map(|one| ([&one.topic as _], one.partition_count)));
-    type Value = fn(&LeaderPartitionStats<'_>) -> i64;
-    let rows: [(&str, Value); 10] = [
+    type PartitionStatAccessor = fn(&LeaderPartitionStats<'_>) -> i64;
+    let rows: [(&str, PartitionStatAccessor); 10] = [
         ("kafka_topic_partition_current_offset", |one| one.high_watermark),
         ("kafka_topic_partition_oldest_offset", |one| one.log_start),
         ("kafka_topic_partition_leader", |one| one.leader.into()),

@@ -45,7 +45,7 @@ impl ServiceHost {
     #[must_use]
     pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         let authorization = &self.broker.authorization;
-        api.map_or_else(|| authorization.allow(action), |api| authorization.authorize_deferred(api, action))
+        api.map_or_else(|| authorization.is_allowed(action), |api| authorization.authorize_deferred(api, action))
     }
 
     /// Records in the audit log that the service named `api` allowed or denied `action`.

@@ -9,24 +9,24 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// The directory in which Linux lists this process's threads.
-const THREADS: &str = "/proc/self/task";
+const PROC_TASK_DIR: &str = "/proc/self/task";
 
 impl Node {
     /// Returns the node's current state, one subject per line. Does not block on requests or disk I/O.
     #[must_use]
-    pub fn state(&self) -> Vec<String> {
+    pub fn state_summary(&self) -> Vec<String> {
         let broker = &*self.broker;
         let mut lines = vec![summarize_node(broker)];
         lines.extend(
             self.bound_addrs.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
         );
-        lines.push(requests(broker));
-        lines.push(partitions(broker));
+        lines.push(summarize_requests(broker));
+        lines.push(summarize_partitions(broker));
         lines
             .extend(broker.replica_manager.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
-        lines.push(groups(broker));
-        lines.push(transactions(broker));
-        lines.push(threads(Path::new(THREADS)));
+        lines.push(summarize_groups(broker));
+        lines.push(summarize_transactions(broker));
+        lines.push(summarize_threads(Path::new(PROC_TASK_DIR)));
         lines
     }
 }
@@ -44,7 +44,7 @@ fn summarize_node(broker: &Broker) -> String {
     )
 }
 
-fn requests(broker: &Broker) -> String {
+fn summarize_requests(broker: &Broker) -> String {
     let (memory, limit) = (&broker.request_memory, broker.context.config.request_memory_bytes);
     format!(
         "connections: {}; incoming request memory: {} of {limit} bytes, {} waiting for memory",
@@ -54,7 +54,7 @@ fn requests(broker: &Broker) -> String {
     )
 }
 
-fn partitions(broker: &Broker) -> String {
+fn summarize_partitions(broker: &Broker) -> String {
     let all = broker.replica_manager.partitions.snapshots();
     let offline = all.iter().filter(|view| view.is_offline).count();
     let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
@@ -73,36 +73,40 @@ fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
     format!("log dir {}: {state}, {} partitions with {bytes} bytes", handle.dir.path().display(), partitions.len())
 }
 
-fn states(all: &BTreeMap<&'static str, u64>) -> String {
+fn format_state_counts(all: &BTreeMap<&'static str, u64>) -> String {
     let some = all.iter().filter(|(_, count)| **count > 0);
     let words: Vec<String> = some.map(|(state, count)| format!("{count} {state}")).collect();
     if words.is_empty() { "none".to_owned() } else { words.join(", ") }
 }
 
-fn transactions(broker: &Broker) -> String {
-    format!("transactional ids: {}", states(&broker.coordinators.transactions.count_txns_by_state()))
+fn summarize_transactions(broker: &Broker) -> String {
+    format!("transactional ids: {}", format_state_counts(&broker.coordinators.transactions.count_txns_by_state()))
 }
 
-fn groups(broker: &Broker) -> String {
+fn summarize_groups(broker: &Broker) -> String {
     let counts = broker.coordinators.groups.count_by_state();
-    let (classic, consumer, streams) = (states(&counts.classic), states(&counts.consumer), states(&counts.streams));
+    let (classic, consumer, streams) = (
+        format_state_counts(&counts.classic),
+        format_state_counts(&counts.consumer),
+        format_state_counts(&counts.streams),
+    );
     format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", counts.offsets)
 }
 
 /// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
-fn threads(dir: &Path) -> String {
+fn summarize_threads(dir: &Path) -> String {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         // The thread may have just exited.
         let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        all.extend(thread(&stat));
+        all.extend(format_thread_state(&stat));
     }
     all.sort();
     format!("threads: {}", if all.is_empty() { "not available on this system".to_owned() } else { all.join(", ") })
 }
 
 /// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.
-fn thread(stat: &str) -> Option<String> {
+fn format_thread_state(stat: &str) -> Option<String> {
     let (_, rest) = stat.split_once('(')?;
     let (name, rest) = rest.rsplit_once(") ")?;
     Some(format!("{name} {}", rest.split(' ').next()?))
@@ -112,8 +116,8 @@ fn thread(stat: &str) -> Option<String> {
 mod tests {
     #[test]
     fn parses_thread_name_and_state() {
-        assert_eq!(super::thread("17 (loop-0) S 1 17 0").as_deref(), Some("loop-0 S"));
-        assert_eq!(super::thread("17 (a) b (c) R 1").as_deref(), Some("a) b (c R"));
-        assert_eq!(super::thread(""), None);
+        assert_eq!(super::format_thread_state("17 (loop-0) S 1 17 0").as_deref(), Some("loop-0 S"));
+        assert_eq!(super::format_thread_state("17 (a) b (c) R 1").as_deref(), Some("a) b (c R"));
+        assert_eq!(super::format_thread_state(""), None);
     }
 }

@@ -4,12 +4,12 @@
 //! Each method performs one iteration of one of a node's threads. This module knows nothing about the simulation and
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
-use super::build::{Addresses, UnstartedNode, build};
-use super::{StartError, can_transfer_leadership, close, failed, fence};
+use super::build::{BoundListeners, UnstartedNode, build_node};
+use super::{StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing};
 use crate::node::environment::Environment;
-use crate::node::heartbeat::Heartbeat;
+use crate::node::heartbeat::HeartbeatThreadState;
 use crate::node::housekeeping::{HousekeepingState, remove_deleted_files};
-use crate::node::lifecycle::Registration;
+use crate::node::lifecycle::RegistrationRequests;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
 use apis::api::service::NodeService;
@@ -40,11 +40,11 @@ use types::{Monotonic, Uuid};
 /// A node without threads. The caller drives it by calling one method for each step of work that a thread would do.
 pub struct SteppedNode {
     broker: Arc<Broker>,
-    addresses: Addresses,
-    registration: Registration,
+    addresses: BoundListeners,
+    registration: RegistrationRequests,
     service: Rc<NodeService>,
-    tasks: Rc<Tasks>,
-    heartbeat: Heartbeat,
+    tasks: Rc<BackgroundTasks>,
+    heartbeat: HeartbeatThreadState,
     housekeeping: HousekeepingState,
     /// The group commit in progress for each log directory.
     pending_commits: Vec<Option<GroupCommit>>,
@@ -52,7 +52,7 @@ pub struct SteppedNode {
 }
 
 /// The tasks that a node's event loops run in addition to connections.
-struct Tasks {
+struct BackgroundTasks {
     set: RefCell<LocalSet>,
     task_ready: Arc<TaskReadyFlag>,
 }
@@ -66,7 +66,7 @@ impl Wake for TaskReadyFlag {
     }
 }
 
-impl Tasks {
+impl BackgroundTasks {
     fn new() -> Rc<Self> {
         Rc::new(Self { set: RefCell::default(), task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
     }
@@ -74,7 +74,7 @@ impl Tasks {
 
 /// A connection to a [`SteppedNode`] that handles one frame at a time.
 pub struct SteppedConnection {
-    tasks: Rc<Tasks>,
+    tasks: Rc<BackgroundTasks>,
     service: Rc<NodeService>,
     cx: ConnContext<Session>,
 }
@@ -86,8 +86,9 @@ impl SteppedNode {
     /// See [`StartError`].
     pub fn start(config: NodeConfig, environment: &Environment) -> Result<SteppedNode, StartError> {
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let UnstartedNode { broker, addresses, registration, is_cluster, .. } = build(config, environment, &progress)?;
-        let tasks = Tasks::new();
+        let UnstartedNode { broker, addresses, registration, is_cluster, .. } =
+            build_node(config, environment, &progress)?;
+        let tasks = BackgroundTasks::new();
         if is_cluster {
             broker.context.quorum.start()?;
         } else {
@@ -103,7 +104,7 @@ impl SteppedNode {
         }
         if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())
         {
-            remote_logs.serve_reads();
+            remote_logs.serve_reads_on_current_runtime();
             let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
             let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
             let cluster =
@@ -115,7 +116,7 @@ impl SteppedNode {
             registration: registration.clone(),
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
-            heartbeat: Heartbeat::new(Arc::clone(&broker), registration, PendingListeners::default()),
+            heartbeat: HeartbeatThreadState::new(Arc::clone(&broker), registration, PendingListeners::default()),
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
             pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
@@ -176,7 +177,7 @@ impl SteppedNode {
 
     /// Returns this node's view of the metadata quorum.
     #[must_use]
-    pub fn quorum(&self) -> raft_runtime::Status {
+    pub fn quorum_status(&self) -> raft_runtime::Status {
         self.broker.context.quorum.status()
     }
 
@@ -209,7 +210,7 @@ impl SteppedNode {
     #[must_use]
     pub fn is_registered(&self) -> bool {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
-        let Registration { broker, controller } = &self.registration;
+        let RegistrationRequests { broker, controller } = &self.registration;
         image.broker(node).map(|known| known.record.incarnation_id)
             == broker.as_ref().map(|registration| registration.incarnation_id)
             && image.controller(node).map(|known| known.incarnation_id)
@@ -218,7 +219,7 @@ impl SteppedNode {
 
     /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
     /// until [`SteppedNode::can_stop`] returns true.
-    pub fn leave(&mut self) {
+    pub fn begin_controlled_shutdown(&mut self) {
         let stage = &self.broker.context.lifecycle_stage;
         let _not_serving = stage.compare_exchange(
             lifecycle_stage::SERVING,
@@ -236,7 +237,7 @@ impl SteppedNode {
     }
 
     /// Resigns quorum leadership, if this node is the leader and there is a successor.
-    pub fn resign(&mut self) {
+    pub fn resign_quorum_leadership(&mut self) {
         if can_transfer_leadership(&self.broker) {
             self.broker.context.quorum.resign();
         }
@@ -288,7 +289,7 @@ impl SteppedNode {
         self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
         remove_deleted_files(&self.broker, &|| true);
         self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
-            handle.flusher.step(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
+            handle.flusher.run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
         });
     }
 
@@ -297,7 +298,7 @@ impl SteppedNode {
         cleaner::clean_dirtiest_log(
             &self.broker.replica_manager,
             dir,
-            cleaner::Thread { sleep: &|_| true, set_idle_priority: &|_| () },
+            cleaner::CleanerThreadControl { sleep: &|_| true, set_idle_priority: &|_| () },
         )
     }
 
@@ -312,7 +313,7 @@ impl SteppedNode {
     }
 
     /// Renders the `/metrics` page.
-    pub fn scrape(&self) -> impl Future<Output = String> + use<> {
+    pub fn scrape_metrics(&self) -> impl Future<Output = String> + use<> {
         let broker = Arc::clone(&self.broker);
         async move { super::scrape::render_all(&broker, &[]).await }
     }
@@ -335,14 +336,14 @@ impl SteppedNode {
 
     /// Returns the remote segments that this node knows about.
     #[must_use]
-    pub fn tiered(&self) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
+    pub fn remote_segments(&self) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
         self.broker.remote_log_manager.as_ref().map(|remote_logs| remote_logs.all_segments()).unwrap_or_default()
     }
 
     /// Returns the reason the node has failed, if it has.
     #[must_use]
-    pub fn failed(&self) -> Option<String> {
-        failed(&self.broker)
+    pub fn failure_reason(&self) -> Option<String> {
+        failure_reason(&self.broker)
     }
 
     /// Returns the reason the node has halted, or `None` if it has not. Tokio catches panics in tasks, so this method
@@ -372,7 +373,7 @@ impl SteppedNode {
     /// Returns the first disk error. The next start then runs recovery.
     pub fn stop(mut self) -> Result<(), StartError> {
         if self.broker.context.quorum.is_sole_voter() && self.broker.context.quorum.is_active() {
-            fence(&self.broker)?;
+            request_fencing(&self.broker)?;
         }
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
         for dir in 0..self.pending_commits.len() {
@@ -382,7 +383,7 @@ impl SteppedNode {
             }
         }
         self.publish_metadata();
-        close(&self.broker)
+        close_logs_cleanly(&self.broker)
     }
 }
 

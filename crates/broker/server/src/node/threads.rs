@@ -1,8 +1,8 @@
 //! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
-use super::heartbeat::Heartbeat;
+use super::heartbeat::HeartbeatThreadState;
 use super::housekeeping::{HousekeepingState, remove_deleted_files};
-use super::lifecycle::Registration;
+use super::lifecycle::RegistrationRequests;
 use super::on_demand::OnDemandThread;
 use super::pending_listeners::PendingListeners;
 use super::{Node, StartError, priority};
@@ -70,7 +70,7 @@ impl Node {
         for (listener, socket) in sockets {
             pending.add(&listener.name, &socket)?;
             let (acceptor, shares) = socket.split(count);
-            acceptors.push((acceptor, pending.accepting()));
+            acceptors.push((acceptor, pending.subscribe_to_accepting()));
             loops.iter_mut().zip(shares).for_each(|(all, share)| all.push(share));
         }
         for (at, shares) in loops.into_iter().enumerate().filter(|(_, shares)| !shares.is_empty()) {
@@ -99,7 +99,7 @@ impl Node {
         let (first_pass, passed) = std::sync::mpsc::sync_channel::<()>(0);
         let mut first_pass = Some(first_pass);
         let body = self.tick_loop(move |_| {
-            authentication.refresh();
+            authentication.reload_changed_credentials();
             drop(first_pass.take());
             CREDENTIALS_INTERVAL
         });
@@ -128,7 +128,8 @@ impl Node {
     }
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        self.publisher = Some(self.spawn_critical("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
+        self.publisher_thread =
+            Some(self.spawn_critical("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
         Ok(())
     }
 
@@ -171,7 +172,7 @@ impl Node {
             tiers::run(Arc::clone(&broker.replica_manager), copying, cluster).await
         })?;
         self.start_tiering_thread("tier-reads", async move || {
-            remote_logs.serve_reads();
+            remote_logs.serve_reads_on_current_runtime();
             std::future::pending().await
         })
     }
@@ -237,18 +238,18 @@ impl Node {
             prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
             if broker.context.is_ready() { TICK_INTERVAL } else { SHORT_TICK_INTERVAL }
         });
-        self.housekeeping.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
+        self.housekeeping_threads.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
         self.start_log_dir_mover()
     }
 
     /// Starts the heartbeat thread.
     pub(super) fn start_heartbeat(
         &mut self,
-        registration: Registration,
+        registration: RegistrationRequests,
         listeners: PendingListeners,
     ) -> std::io::Result<()> {
         let broker = Arc::clone(&self.broker);
-        let mut heartbeat = Heartbeat::new(Arc::clone(&broker), registration, listeners);
+        let mut heartbeat = HeartbeatThreadState::new(Arc::clone(&broker), registration, listeners);
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the heartbeat thread");
             telemetry::enable_nonblocking_logging();
@@ -259,7 +260,7 @@ impl Node {
                 SHORT_TICK_INTERVAL
             }
         });
-        self.housekeeping.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
+        self.housekeeping_threads.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
         Ok(())
     }
 
@@ -289,7 +290,7 @@ impl Node {
                 true => Duration::ZERO,
                 false => partition::IDLE_SLEEP,
             });
-        self.housekeeping.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
+        self.housekeeping_threads.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
         Ok(())
     }
 
@@ -310,7 +311,8 @@ impl Node {
                 }
                 !*is_stopping
             };
-            let thread = cleaner::Thread { sleep: &pause, set_idle_priority: &priority::set_idle_priority };
+            let thread =
+                cleaner::CleanerThreadControl { sleep: &pause, set_idle_priority: &priority::set_idle_priority };
             if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
         });
         // Until the cleaner thread has started, check for compacted topics only once per backoff interval, as an idle
@@ -349,7 +351,7 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READ_THREADS {
-            self.cold_readers.push(
+            self.cold_read_threads.push(
                 self.spawn_critical(format!("cold-reads-{at}"), |broker| broker.replica_manager.cold_reads.run())?,
             );
         }

@@ -3,7 +3,7 @@
 //! The tests use the localhost certificate in `crates/security/auth/testdata/stores`.
 
 use super::nodes::Cluster;
-use crate::{TIMEOUT, consume, create_topic, produce};
+use crate::{WAIT_TIMEOUT, consume_values, create_topic, produce};
 use auth::{Credentials, Mechanism, SaslClient, ScramHash, Secret};
 use client::{Admin, Client, ClientOptions, ConfigResource, PoolId, Producer, ProducerOptions};
 use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
@@ -21,10 +21,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use types::ErrorCode;
 
-pub(crate) const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/node.p12");
+pub(crate) const KEYSTORE_PATH: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/node.p12");
 pub(crate) const TRUSTSTORE_PATH: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/trust.jks");
-pub(crate) const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
+pub(crate) const PLAIN_JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
                      password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";
 
 /// SASL for clients and brokers, mutual TLS for controllers, and TLS on all listeners.
@@ -33,8 +34,8 @@ pub(crate) const SASL_SSL_CONFIGS: &[(&str, &str)] = &[
     ("listener.name.controller.ssl.client.auth", "required"),
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
-    ("sasl.jaas.config", USERS),
-    ("ssl.keystore.location", STORE),
+    ("sasl.jaas.config", PLAIN_JAAS_CONFIG),
+    ("ssl.keystore.location", KEYSTORE_PATH),
     ("ssl.keystore.password", "secret"),
     ("ssl.truststore.location", TRUSTSTORE_PATH),
     ("ssl.truststore.password", "secret"),
@@ -45,12 +46,12 @@ const SASL_PLAINTEXT_CONFIGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
-    ("sasl.jaas.config", USERS),
+    ("sasl.jaas.config", PLAIN_JAAS_CONFIG),
     ("connections.max.reauth.ms", "3600000"),
     ("connection.failed.authentication.delay.ms", "250"),
 ];
 
-pub(crate) fn security(protocol: &str, mechanism: &str, user: &str, password: &str) -> Arc<ClientSecurity> {
+pub(crate) fn client_security(protocol: &str, mechanism: &str, user: &str, password: &str) -> Arc<ClientSecurity> {
     let value = |name: &str| {
         Some(match name {
             "security.protocol" => protocol.to_owned(),
@@ -90,10 +91,10 @@ async fn scram_user(client: &Client, name: &str, password: &str) {
 async fn nodes_and_clients_authenticate_over_tls() {
     let mut cluster = Cluster::start_with("login-tls", 3, 3, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
-    let alice = client_options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
-    let bootstrap = cluster.bootstrap();
+    let alice = client_options(client_security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
+    let bootstrap = cluster.bootstrap_servers();
     let connect = Client::connect(&bootstrap, alice);
-    let client = tokio::time::timeout(TIMEOUT, connect)
+    let client = tokio::time::timeout(WAIT_TIMEOUT, connect)
         .await
         .expect("the operation should not time out")
         .expect("alice should authenticate");
@@ -103,12 +104,12 @@ async fn nodes_and_clients_authenticate_over_tls() {
     produce(&producer, "t", 0..10).await;
     cluster.kill(1).await;
     produce(&producer, "t", 10..20).await;
-    assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 
     // A user created through one node can authenticate on all nodes.
     scram_user(&client, "bob", "bob-secret").await;
-    let bob = client_options(security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
-    let client = Client::connect(&cluster.bootstrap(), bob).await.expect("bob should authenticate");
+    let bob = client_options(client_security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
+    let client = Client::connect(&cluster.bootstrap_servers(), bob).await.expect("bob should authenticate");
     for node in [2, 3] {
         super::nodes::wait_until("bob can authenticate on the node", async || {
             client.channel(PoolId::SHARED, node).await.is_ok()
@@ -126,7 +127,7 @@ async fn nodes_and_clients_authenticate_over_tls() {
 async fn connect_unauthenticated(name: &str) -> (Cluster, Channel) {
     let cluster = Cluster::start_with(name, 1, 1, SASL_PLAINTEXT_CONFIGS);
     cluster.wait_ready().await;
-    let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await;
+    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default()).await;
     (cluster, channel.expect("ApiVersions should not require authentication"))
 }
 
@@ -159,7 +160,9 @@ async fn unauthenticated_client_gets_no_data() {
     let (cluster, channel) = connect_unauthenticated("login-stranger").await;
     assert!(matches!(send_metadata_request(&channel).await, Err(ChannelError::Closed { .. })));
     let connect = async || {
-        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open")
+        Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+            .await
+            .expect("the connection should open")
     };
     let channel = connect().await;
     assert_eq!(handshake(&channel, "SCRAM-SHA-512").await, ErrorCode::UnsupportedSaslMechanism);
@@ -172,7 +175,7 @@ async fn unauthenticated_client_gets_no_data() {
     assert_eq!(authenticate(&channel, ALICE_PLAIN_TOKEN).await.0, ErrorCode::IllegalSaslState);
     assert!(send_metadata_request(&channel).await.is_err());
     // S01: before authentication, frames are limited to the size that a SASL exchange needs.
-    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("the node should accept connections");
+    let mut stream = TcpStream::connect(cluster.bootstrap_servers()).await.expect("the node should accept connections");
     stream.write_i32(600_000).await.expect("writes");
     assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0);
 }
@@ -183,7 +186,7 @@ async fn unauthenticated_client_gets_no_data() {
 async fn wrong_password_and_unknown_user_get_the_same_delayed_error() {
     let (cluster, _) = connect_unauthenticated("login-guesses").await;
     for guess in [&b"\0alice\0wrong"[..], b"\0carol\0alice-secret"] {
-        let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default())
+        let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
             .await
             .expect("the connection should open");
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -260,12 +263,13 @@ async fn deleted_scram_user_stays_connected_until_reauthentication() {
         &[SASL_PLAINTEXT_CONFIGS, &[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")]].concat(),
     );
     cluster.wait_ready().await;
-    let admin = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let admin = Client::connect(&cluster.bootstrap(), admin).await.expect("alice should authenticate");
+    let admin = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let admin = Client::connect(&cluster.bootstrap_servers(), admin).await.expect("alice should authenticate");
     scram_user(&admin, "bob", "bob-secret").await;
     let bob = Credentials::Password { user: "bob".into(), password: Secret::new("bob-secret"), is_token: false };
-    let channel =
-        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open");
+    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+        .await
+        .expect("the connection should open");
     assert_eq!(scram_login(&channel, &bob).await, Ok(3_600_000));
     let deletion = ScramCredentialDeletion { name: "bob".into(), mechanism: 1, ..ScramCredentialDeletion::default() };
     let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
@@ -281,7 +285,7 @@ async fn deleted_scram_user_stays_connected_until_reauthentication() {
 #[tokio::test]
 async fn sasl_handshake_v0_uses_raw_tokens() {
     let (cluster, _) = connect_unauthenticated("login-bare").await;
-    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("the node should accept connections");
+    let mut stream = TcpStream::connect(cluster.bootstrap_servers()).await.expect("the node should accept connections");
     let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
     let handshake = frame::encode_request(protocol::ApiKey::SaslHandshake, 0, 1, None, &request);
     stream.write_all(&handshake.expect("the request should encode")).await.expect("writes");

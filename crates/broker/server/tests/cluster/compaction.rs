@@ -1,7 +1,7 @@
 //! Log cleaner tests with a running node on a real disk.
 
 use super::nodes::{Cluster, wait_until};
-use crate::client;
+use crate::connect_client;
 use client::{
     Admin, Client, CommittedOffset, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
     ProducerOptions, ProducerRecord, Start,
@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 /// The minimum segment size.
 const SEGMENT_BYTES: u64 = 1 << 20;
-const VALUE: [u8; 1_000] = [b'.'; 1_000];
+const FILLER_VALUE: [u8; 1_000] = [b'.'; 1_000];
 
 async fn create_topic(client: &Client, name: &str) {
     let configs = [
@@ -29,9 +29,9 @@ async fn create_topic(client: &Client, name: &str) {
 async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
-    let count = segments * SEGMENT_BYTES / VALUE.len() as u64;
+    let count = segments * SEGMENT_BYTES / FILLER_VALUE.len() as u64;
     for number in 0..count {
-        let mut value = VALUE;
+        let mut value = FILLER_VALUE;
         value[..8].copy_from_slice(&number.to_be_bytes());
         let key = [u8::try_from(number % 10).expect("small")];
         let record = ProducerRecord { key: Some(&key), value: Some(&value), ..ProducerRecord::default() };
@@ -71,7 +71,7 @@ async fn latest_per_key(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
 async fn compaction_shrinks_log_while_keeping_latest_value_per_key() {
     let cluster = Cluster::start_with("compacts", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t").await;
     let count = fill_segments(&client, "t", 12).await;
     // Allow for the active segment and one more that could not be cleaned yet.
@@ -90,7 +90,7 @@ async fn a_topic_with_page_cache_durability_is_compacted() {
         ("log.flush.offset.checkpoint.interval.ms", "3600000"),
     ];
     let cluster = Cluster::start_with("compacts-pagecache", 1, 1, &configs);
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t").await;
     fill_segments(&client, "t", 6).await;
     wait_until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
@@ -103,7 +103,7 @@ async fn consumer_offsets_topic_is_compacted() {
     let one = [("offsets.topic.num.partitions", "1"), ("offsets.topic.replication.factor", "1")];
     let cluster = Cluster::start_with("offsets", 1, 1, &[segment_bytes, one].concat());
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let admin = Admin::new(client.clone());
     let topic = NewTopic { name: "in".to_owned(), partitions: Some(100), ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("the topic should be created");
@@ -133,7 +133,7 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
     let slow = [("log.cleaner.backoff.ms", "20"), ("log.cleaner.io.max.bytes.per.second", "4000000")];
     let cluster = Cluster::start_with("deleted", 1, 1, &slow);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t").await;
     fill_segments(&client, "t", 5).await;
     wait_until("compaction has started", async || cluster.has_file(1, "t-0", "deleted")).await;
@@ -148,7 +148,7 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
 async fn corrupt_log_is_marked_uncleanable_and_reported() {
     let cluster = Cluster::start_with("damaged", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let admin = Admin::new(client.clone());
     let configs = BTreeMap::from([("segment.bytes".to_owned(), SEGMENT_BYTES.to_string())]);
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(1), configs, ..NewTopic::default() };

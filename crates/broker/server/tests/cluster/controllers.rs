@@ -1,8 +1,8 @@
 //! Controllers that lag, change address or are removed, as reported by DescribeQuorum (KIP-836, KIP-853).
 
 use super::intercept::{FetchDropFilter, start_intercepted};
-use super::nodes::{Cluster, Quorum, wait_until};
-use super::voters::{ids, quorum, wait_for_voters};
+use super::nodes::{Cluster, QuorumLayout, wait_until};
+use super::voters::{describe_quorum, replica_ids, wait_for_voters};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
@@ -16,9 +16,9 @@ const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Starts a cluster in which nodes 1, 2 and 3 are voters and the others are observers.
 async fn start_three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
-    let cluster = Cluster::with_quorum(name, nodes, Quorum::Dynamic, &LONG_FETCH_TIMEOUT);
+    let cluster = Cluster::start_with_quorum(name, nodes, QuorumLayout::Dynamic, &LONG_FETCH_TIMEOUT);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     wait_until_registered(&admin, nodes).await;
     add_voter(&admin, 2).await;
     add_voter(&admin, 3).await;
@@ -28,19 +28,20 @@ async fn start_three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
 
 async fn wait_until_registered(admin: &Admin, nodes: i32) {
     let all: Vec<i32> = (1..=nodes).collect();
-    wait_until("all controllers are registered", async || quorum(admin).await.controllers.keys().eq(&all)).await;
+    wait_until("all controllers are registered", async || describe_quorum(admin).await.controllers.keys().eq(&all))
+        .await;
 }
 
 async fn add_voter(admin: &Admin, node: i32) {
     let votes = async || {
-        let now = quorum(admin).await;
-        ids(&now.voters).contains(&node)
-            || admin.add_controller(&replica(&now, node), &now.controllers[&node]).await.is_ok()
+        let now = describe_quorum(admin).await;
+        replica_ids(&now.voters).contains(&node)
+            || admin.add_controller(&find_quorum_replica(&now, node), &now.controllers[&node]).await.is_ok()
     };
     wait_until("the controller becomes a voter", votes).await;
 }
 
-fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
+fn find_quorum_replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
     let mut all = quorum.voters.iter().chain(&quorum.observers);
     *all.find(|replica| replica.node_id == node).expect("the quorum description should list the node")
 }
@@ -48,8 +49,8 @@ fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
 /// Waits until the nodes have reached the high watermark and were last caught up after `since_ms`.
 async fn wait_until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
     let have_caught_up = async || {
-        let now = quorum(admin).await;
-        let mut replicas = nodes.iter().map(|node| replica(&now, *node));
+        let now = describe_quorum(admin).await;
+        let mut replicas = nodes.iter().map(|node| find_quorum_replica(&now, *node));
         replicas.all(|one| {
             assert!(one.last_caught_up_ms <= one.last_fetch_ms, "{now:?}");
             one.log_end_offset >= now.high_watermark && one.last_caught_up_ms > since_ms
@@ -66,15 +67,15 @@ async fn stopped_voter_and_observer_lag_until_restarted() {
     cluster.stop(4).await;
     let topic = NewTopic { name: "missed".to_owned(), replication_factor: Some(1), ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("two voters should be enough to create a topic");
-    let since_ms = replica(&quorum(&admin).await, 1).last_fetch_ms;
+    let since_ms = find_quorum_replica(&describe_quorum(&admin).await, 1).last_fetch_ms;
     wait_until_caught_up(&admin, &[1, 2], since_ms).await;
 
-    let seen = quorum(&admin).await;
-    assert_eq!((seen.leader_id, ids(&seen.voters), ids(&seen.observers)), (1, vec![1, 2, 3], vec![4]));
-    for stopped in [replica(&seen, 3), replica(&seen, 4)] {
+    let seen = describe_quorum(&admin).await;
+    assert_eq!((seen.leader_id, replica_ids(&seen.voters), replica_ids(&seen.observers)), (1, vec![1, 2, 3], vec![4]));
+    for stopped in [find_quorum_replica(&seen, 3), find_quorum_replica(&seen, 4)] {
         assert!((1..seen.high_watermark).contains(&stopped.log_end_offset), "{seen:?}");
         assert!((1..=stopped.last_fetch_ms).contains(&stopped.last_caught_up_ms), "{seen:?}");
-        assert!(stopped.last_fetch_ms < replica(&seen, 2).last_caught_up_ms, "{seen:?}");
+        assert!(stopped.last_fetch_ms < find_quorum_replica(&seen, 2).last_caught_up_ms, "{seen:?}");
     }
 
     cluster.start_node(3);
@@ -88,23 +89,28 @@ async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
     cluster.stop(3).await;
     let port = cluster.change_controller_port(3);
     cluster.start_node(3);
-    wait_until("the quorum reports the new port", async || quorum(&admin).await.controllers[&3][0].port == port).await;
+    wait_until("the quorum reports the new port", async || {
+        describe_quorum(&admin).await.controllers[&3][0].port == port
+    })
+    .await;
     // The new port could have come from the controller's registration, so check the metadata log to confirm that
     // UpdateRaftVoter was applied.
-    let moved = quorum(&admin).await;
+    let moved = describe_quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
     wait_until("the voters record has the new port", async || has_record(&cluster, 2, &record)).await;
 
     cluster.stop(3).await;
     let is_removed = async || {
-        !ids(&quorum(&admin).await.voters).contains(&3) || admin.remove_controller(&replica(&moved, 3)).await.is_ok()
+        !replica_ids(&describe_quorum(&admin).await.voters).contains(&3)
+            || admin.remove_controller(&find_quorum_replica(&moved, 3)).await.is_ok()
     };
     wait_until("node 3 is no longer a voter", is_removed).await;
     wait_for_voters(&admin, &[1, 2]).await;
-    assert!(quorum(&admin).await.controllers.contains_key(&3), "node 3 should still be registered");
-    assert_eq!(unregister(admin.client(), 3).await, ErrorCode::None.code());
-    wait_until("node 3 is no longer listed", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
-    assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
+    assert!(describe_quorum(&admin).await.controllers.contains_key(&3), "node 3 should still be registered");
+    assert_eq!(unregister_controller(admin.client(), 3).await, ErrorCode::None.code());
+    wait_until("node 3 is no longer listed", async || describe_quorum(&admin).await.controllers.keys().eq(&[1, 2]))
+        .await;
+    assert_eq!(unregister_controller(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
 /// The leader is killed when only one of the other two nodes has the record that makes node 3 a voter. The election
@@ -112,16 +118,20 @@ async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
 #[tokio::test]
 async fn election_succeeds_when_one_voter_has_not_replicated_the_latest_voter_set() {
     for lagging_node in [2, 3] {
-        let mut cluster =
-            Cluster::with_quorum(&format!("lacks-voters-{lagging_node}"), 3, Quorum::Dynamic, &LONG_FETCH_TIMEOUT);
+        let mut cluster = Cluster::start_with_quorum(
+            &format!("lacks-voters-{lagging_node}"),
+            3,
+            QuorumLayout::Dynamic,
+            &LONG_FETCH_TIMEOUT,
+        );
         cluster.wait_ready().await;
         cluster.stop(lagging_node).await;
         let peers = start_intercepted(&mut cluster, lagging_node);
         cluster.wait_ready().await;
-        let admin = Admin::new(crate::client(&cluster).await);
+        let admin = Admin::new(crate::connect_client(&cluster).await);
         wait_until_registered(&admin, 3).await;
         add_voter(&admin, 2).await;
-        let record = voters_record(&quorum(&admin).await, &[1, 2, 3]);
+        let record = voters_record(&describe_quorum(&admin).await, &[1, 2, 3]);
         peers.set_drop_filter(FetchDropFilter::Containing(record.clone()));
         add_voter(&admin, 3).await;
         wait_for_voters(&admin, &[1, 2, 3]).await;
@@ -145,7 +155,7 @@ fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
         let at = quorum.controllers[&node][0].clone();
         Voter {
             node: NodeId(node),
-            directory_id: replica(quorum, node).directory_id,
+            directory_id: find_quorum_replica(quorum, node).directory_id,
             endpoints: vec![VoterEndpoint { name: at.listener, host: at.host, port: at.port }],
             min_kraft_version: 0,
             max_kraft_version: 1,
@@ -154,7 +164,7 @@ fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
     Voters { voters: nodes.iter().copied().map(voter).collect() }.encode()
 }
 
-async fn unregister(client: &Client, controller_id: i32) -> i16 {
+async fn unregister_controller(client: &Client, controller_id: i32) -> i16 {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
     let channel = client.any_channel().await.expect("the connection should open");
     let frame = client.send(&channel, &request).await.expect("the request should get a response");
@@ -165,13 +175,13 @@ async fn unregister(client: &Client, controller_id: i32) -> i16 {
 /// Regression test: such topics got the controller's defaults instead, and therefore only one replica.
 #[tokio::test]
 async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
-    let mut cluster = Cluster::with_quorum("broker-defaults", 3, Quorum::DedicatedController, &[]);
+    let mut cluster = Cluster::start_with_quorum("broker-defaults", 3, QuorumLayout::DedicatedController, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
     cluster.add_configs(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
     cluster.start_node(2);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     wait_until("both brokers are listed", async || {
         admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2)
     })
@@ -193,8 +203,8 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
 async fn killed_active_controller_is_replaced_without_fetch_timeout() {
     let mut cluster = Cluster::start_with("no-timeout", 3, 3, &[("controller.quorum.fetch.timeout.ms", "3600000")]);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
-    let killed = quorum(&admin).await.leader_id;
+    let admin = Admin::new(crate::connect_client(&cluster).await);
+    let killed = describe_quorum(&admin).await.leader_id;
     cluster.kill(killed).await;
     wait_until("another node is the leader", async || {
         admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed)
@@ -213,12 +223,14 @@ async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
     ];
     let (mut cluster, client, producer) = crate::setup(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
     crate::produce(&producer, "t", 0..3).await;
-    wait_until("the controller has deleted the start of its metadata log", async || !cluster.has(1, METADATA_LOG))
-        .await;
+    wait_until("the controller has deleted the start of its metadata log", async || {
+        !cluster.log_dir_contains_file(1, METADATA_LOG)
+    })
+    .await;
     cluster.kill(3).await;
     cluster.replace_disk(3);
     cluster.start_node(3);
     cluster.wait_ready().await;
     wait_until("node 3 has replicated the topic", async || cluster.log_bytes(3, "t-0") > 0).await;
-    assert_eq!(crate::consume(&client, "t", 3).await, [0, 1, 2]);
+    assert_eq!(crate::consume_values(&client, "t", 3).await, [0, 1, 2]);
 }

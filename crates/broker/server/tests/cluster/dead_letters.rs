@@ -1,9 +1,9 @@
 //! Dead-letter topics of share groups (KIP-1191) on a secured node.
 
-use super::authentication::{SASL_SSL_CONFIGS, client_options, security};
-use super::nodes::{Cluster, Quorum, SINGLE_NODE_CONFIGS, wait_until};
-use super::share_groups::{member, reset_to_earliest};
-use crate::{TIMEOUT, consume, create, produce, set_config};
+use super::authentication::{SASL_SSL_CONFIGS, client_options, client_security};
+use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, wait_until};
+use super::share_groups::{new_share_consumer, reset_to_earliest};
+use crate::{WAIT_TIMEOUT, consume_values, create, produce, set_config};
 use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
 use client::{AcknowledgeType, Admin, Client, ConfigResource, Isolation, Producer, ProducerOptions};
 use test_util::TempDir;
@@ -13,17 +13,17 @@ const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 const COPY_RECORD_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
 
 async fn connect_as(cluster: &Cluster, user: &str) -> Client {
-    let options = client_options(security("SASL_SSL", "PLAIN", user, &format!("{user}-secret")));
-    Client::connect(&cluster.bootstrap(), options).await.expect("the user should authenticate")
+    let options = client_options(client_security("SASL_SSL", "PLAIN", user, &format!("{user}-secret")));
+    Client::connect(&cluster.bootstrap_servers(), options).await.expect("the user should authenticate")
 }
 
 /// Starts a single node with TLS and SASL that has the topics `t` and `dlq.t`.
-async fn start(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+async fn start_secured_node(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
     let protocols = [("listener.security.protocol.map", "PLAINTEXT:SASL_SSL")];
-    let cluster = Cluster::with_quorum(
+    let cluster = Cluster::start_with_quorum(
         name,
         1,
-        Quorum::Standalone,
+        QuorumLayout::Standalone,
         &[&SASL_SSL_CONFIGS[2..], &protocols, &SINGLE_NODE_CONFIGS, configs].concat(),
     );
     let admin = connect_as(&cluster, "node").await;
@@ -40,9 +40,9 @@ async fn produce_and_reject(client: &Client, value: u32) {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     produce(&producer, "t", value..value + 1).await;
-    let mut member = member(client, "workers");
+    let mut member = new_share_consumer(client, "workers");
     let records = loop {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
@@ -55,7 +55,7 @@ async fn produce_and_reject(client: &Client, value: u32) {
     member.leave().await.expect("the member should leave the group");
 }
 
-fn allow(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
+fn allow_alice_acl(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
     let (principal, host, permission) = ("User:alice".into(), "*".into(), Permission::Allow);
     Acl { resource_type, name: name.into(), pattern: Pattern::Literal, principal, host, operation, permission }
 }
@@ -64,12 +64,12 @@ fn allow(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
 /// to write these records without having SASL credentials of its own.
 #[tokio::test]
 async fn single_node_with_tls_writes_dead_letter_records() {
-    let (_cluster, admin) = start("dlq-tls", &[("sasl.mechanism.inter.broker.protocol", "GSSAPI")]).await;
+    let (_cluster, admin) = start_secured_node("dlq-tls", &[("sasl.mechanism.inter.broker.protocol", "GSSAPI")]).await;
     let group = ConfigResource::Group("workers".to_owned());
     set_config(&admin, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config should be set");
     set_config(&admin, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config should be set");
     produce_and_reject(&admin, 7).await;
-    assert_eq!(consume(&admin, "dlq.t", 1).await, [7]);
+    assert_eq!(consume_values(&admin, "dlq.t", 1).await, [7]);
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn dead_letter_writes_are_authorized_as_the_user_who_configured_them() {
         ("super.users", "User:node"),
         ("thalweg.audit.log", &*audit_log.display().to_string().leak()),
     ];
-    let (cluster, root) = start("dlq-acls", &configs).await;
+    let (cluster, root) = start_secured_node("dlq-acls", &configs).await;
     let (admin, alice) = (Admin::new(root.clone()), connect_as(&cluster, "alice").await);
     let grant = async |acl: Acl| admin.create_acls(&[acl]).await.expect("the ACL should be created");
     let was_denied = async |operation: &str, topic: &str| {
@@ -90,21 +90,21 @@ async fn dead_letter_writes_are_authorized_as_the_user_who_configured_them() {
         log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
     };
     let group = ConfigResource::Group("workers".to_owned());
-    grant(allow(Operation::AlterConfigs, ResourceType::Group, "workers")).await;
+    grant(allow_alice_acl(Operation::AlterConfigs, ResourceType::Group, "workers")).await;
     let denied = set_config(&alice, &group, TOPIC_NAME, Some("dlq.t"))
         .await
         .expect_err("the change should be denied without WRITE");
     assert_eq!(denied.code(), Some(ErrorCode::TopicAuthorizationFailed));
 
-    grant(allow(Operation::Write, ResourceType::Topic, "dlq.t")).await;
+    grant(allow_alice_acl(Operation::Write, ResourceType::Topic, "dlq.t")).await;
     set_config(&alice, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config should be set");
     set_config(&alice, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config should be set");
     produce_and_reject(&root, 1).await;
     wait_until("the dead-letter copy is denied without READ", async || was_denied("READ", "TOPIC:t").await).await;
 
-    grant(allow(Operation::Read, ResourceType::Topic, "t")).await;
+    grant(allow_alice_acl(Operation::Read, ResourceType::Topic, "t")).await;
     produce_and_reject(&root, 2).await;
-    assert_eq!(consume(&root, "dlq.t", 1).await, [2]);
+    assert_eq!(consume_values(&root, "dlq.t", 1).await, [2]);
 
     admin.delete_acls(&Filter::MATCH_ALL).await.expect("the ACLs should be deleted");
     produce_and_reject(&root, 3).await;

@@ -1,7 +1,7 @@
 //! Replicas that start on an empty disk, and how they catch up.
 
 use super::nodes::Cluster;
-use crate::{TIMEOUT, consume, produce, setup};
+use crate::{WAIT_TIMEOUT, consume_values, produce, setup};
 use client::{Admin, Producer, ProducerOptions, ProducerRecord};
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use std::io;
@@ -31,7 +31,7 @@ async fn node_with_replaced_disk_can_become_leader_after_catching_up() {
         "the reassignment to the new disks should succeed"
     );
     cluster.wait_in_sync("t", 2).await;
-    assert_eq!(consume(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
 }
 
 /// Regression test, found by the simulator: deleted records in a new replica's first batch reappeared after a power
@@ -39,7 +39,7 @@ async fn node_with_replaced_disk_can_become_leader_after_catching_up() {
 #[tokio::test]
 async fn new_replica_persists_log_start_offset_before_joining_isr() {
     let (mut cluster, client, _) = setup(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
-    let in_one_batch = ProducerOptions { linger: TIMEOUT, ..ProducerOptions::default() };
+    let in_one_batch = ProducerOptions { linger: WAIT_TIMEOUT, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), in_one_batch).await.expect("the producer should be created");
     for _ in 0..10 {
         drop(producer.send("t", &ProducerRecord::default()).await.expect("the record should be buffered"));

@@ -1,7 +1,7 @@
 //! Leader election after all in-sync replicas are lost (KIP-966).
 
 use super::nodes::{Cluster, wait_until};
-use crate::{consume, produce};
+use crate::{consume_values, produce};
 use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 async fn setup(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     let configs = BTreeMap::from([("min.insync.replicas".to_owned(), min_in_sync.to_owned())]);
     let assignments = BTreeMap::from([(0, vec![2, 3])]);
     let topic = NewTopic { name: "t".to_owned(), assignments, configs, ..NewTopic::default() };
@@ -54,5 +54,5 @@ async fn producer_resumes_on_offline_partition_once_unclean_election_is_enabled(
     admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("the config should be set");
     wait_for_leader(&admin, 3).await;
     produce(&producer, "t", 3..6).await;
-    assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+    assert_eq!(consume_values(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }

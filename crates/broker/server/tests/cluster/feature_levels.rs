@@ -1,8 +1,8 @@
 //! Transactions, groups and share groups work at every feature level that a node accepts, and survive a restart.
 
-use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE_CONFIGS, features_at, values};
+use super::nodes::{Cluster, Features, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, parse_record_values};
 use super::{share_groups, transactions};
-use crate::{TIMEOUT, client, create, read};
+use crate::{WAIT_TIMEOUT, connect_client, create, read_partition_values};
 use client::{
     Admin, Client, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation, NewTopic, ProducerRecord,
 };
@@ -11,10 +11,10 @@ use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeat
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-async fn start(features: Features) -> (Cluster, Client) {
-    let mut cluster = Cluster::format("features", 1, Quorum::Static(1), &SINGLE_NODE_CONFIGS, features);
+async fn start_with_features(features: Features) -> (Cluster, Client) {
+    let mut cluster = Cluster::format("features", 1, QuorumLayout::Static(1), &SINGLE_NODE_CONFIGS, features);
     cluster.start_node(1);
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(3), ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
     (cluster, client)
@@ -23,7 +23,7 @@ async fn start(features: Features) -> (Cluster, Client) {
 async fn restart(cluster: &mut Cluster) -> Client {
     cluster.kill(1).await;
     cluster.start_node(1);
-    client(cluster).await
+    connect_client(cluster).await
 }
 
 /// Joins a classic group, reads `count` records of `t` and commits the positions.
@@ -35,13 +35,13 @@ async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
     };
     let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
     while read.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
         let GroupConsumerEvent::Records(polled) = polled else { continue };
         for records in polled {
-            read.extend(values(&records));
+            read.extend(parse_record_values(&records));
             offsets.insert(("t".to_owned(), records.partition), records.next_offset());
         }
     }
@@ -74,16 +74,16 @@ async fn join_consumer_group(client: &Client) -> i16 {
 async fn exercise_coordinators(features: Features) {
     println!("{features:?}");
     let level = |name: &str| features.get(name).copied().unwrap_or(0);
-    let (mut cluster, mut client) = start(features.clone()).await;
+    let (mut cluster, mut client) = start_with_features(features.clone()).await;
     for round in [0, 10] {
-        let producer = transactions::producer(&client).await;
-        transactions::write(&producer, round, true).await;
-        transactions::write(&producer, round + 1, false).await;
+        let producer = transactions::transactional_producer(&client).await;
+        transactions::write_in_transaction(&producer, round, true).await;
+        transactions::write_in_transaction(&producer, round + 1, false).await;
         assert_eq!(consume_in_group(&client, 6).await, [round, round, round, round + 1, round + 1, round + 1]);
         let expected = if level(metadata::GROUP_VERSION) > 0 { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
         assert_eq!(join_consumer_group(&client).await, expected.code());
         share_groups::reset_to_earliest(&client, "workers").await;
-        let mut member = share_groups::member(&client, "workers");
+        let mut member = share_groups::new_share_consumer(&client, "workers");
         if level(SHARE_VERSION) > 0 {
             let mut received = share_groups::consume_shared(&mut member, 6, false).await;
             received.sort_unstable();
@@ -95,7 +95,7 @@ async fn exercise_coordinators(features: Features) {
         }
         client = restart(&mut cluster).await;
     }
-    assert_eq!(read(&client, Isolation::ReadCommitted, "t", 2, 2).await, [0, 10]);
+    assert_eq!(read_partition_values(&client, Isolation::ReadCommitted, "t", 2, 2).await, [0, 10]);
     let offsets = Admin::new(client)
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
@@ -130,9 +130,9 @@ async fn coordinators_work_with_each_feature_set_below_its_maximum_level() {
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {
         let features = features_at(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
-        let (mut cluster, client) = start(features.collect()).await;
+        let (mut cluster, client) = start_with_features(features.collect()).await;
         create(&client, "abandoned", &[]).await.expect("the topic should be created");
-        let producer = transactions::producer(&client).await;
+        let producer = transactions::transactional_producer(&client).await;
         let open = async |topic: &str, value: &[u8]| {
             producer.begin_transaction().expect("no transaction should be open");
             let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
@@ -148,9 +148,13 @@ async fn transaction_version_can_change_while_a_transaction_is_open() {
         producer.commit().await.expect("the open transaction should commit");
         open("abandoned", b"2").await;
         let client = restart(&mut cluster).await;
-        transactions::write(&transactions::producer(&client).await, 3, true).await;
+        transactions::write_in_transaction(&transactions::transactional_producer(&client).await, 3, true).await;
         let client = restart(&mut cluster).await;
-        assert_eq!(read(&client, Isolation::ReadCommitted, "t", 0, 2).await, [1, 3], "from {from} to {to}");
+        assert_eq!(
+            read_partition_values(&client, Isolation::ReadCommitted, "t", 0, 2).await,
+            [1, 3],
+            "from {from} to {to}"
+        );
         let stable = client
             .offset_range("abandoned", 0, Isolation::ReadCommitted)
             .await

@@ -1,8 +1,8 @@
 //! Tests in which follower fetches wait up to one hour for data. An `acks=all` request must complete without waiting
 //! for such a fetch to time out.
 
-use super::nodes::{Cluster, Quorum, wait_until};
-use crate::{consume, produce};
+use super::nodes::{Cluster, QuorumLayout, wait_until};
+use crate::{consume_values, produce};
 use client::{Admin, Client, ClientOptions, NewTopic, PoolId, Producer, ProducerOptions};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 
 const LONG_FETCH_WAIT: [(&str, &str); 2] =
     [("replica.fetch.wait.max.ms", "3600000"), ("replica.lag.time.max.ms", "36000000")];
-const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
+const LONG_SESSION_TIMEOUT_CONFIG: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
 async fn setup(name: &str) -> (Cluster, Client, Producer) {
     let cluster = Cluster::start_with(name, 3, 3, &LONG_FETCH_WAIT);
     cluster.wait_ready().await;
-    let client = crate::client(&cluster).await;
+    let client = crate::connect_client(&cluster).await;
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     (cluster, client, producer)
@@ -38,7 +38,7 @@ async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
     // Topic `a` had no new data while `b` and `c` were replicated, so its partition is now idle in the fetch session.
     for topic in ["a", "b", "c"] {
         produce(&producer, topic, 3..6).await;
-        assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
+        assert_eq!(consume_values(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
     }
 }
 
@@ -51,7 +51,7 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
     }
     cluster.kill(1).await;
     produce(&producer, "moves", 3..6).await;
-    assert_eq!(consume(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
+    assert_eq!(consume_values(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
 }
 
 /// In Apache Kafka 4.4.0, after a kill, every partition with the dead broker in its ISR stalls for 10 to 17 s, even
@@ -59,10 +59,10 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
 /// and both kinds of partitions stay available.
 #[tokio::test]
 async fn killed_broker_is_fenced_before_its_session_times_out() {
-    let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION];
+    let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION_TIMEOUT_CONFIG];
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
-    let client = crate::client(&cluster).await;
+    let client = crate::connect_client(&cluster).await;
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for (topic, replicas) in [("led", [3, 1, 2]), ("followed", [1, 2, 3])] {
@@ -72,7 +72,7 @@ async fn killed_broker_is_fenced_before_its_session_times_out() {
     cluster.kill(3).await;
     for topic in ["followed", "led"] {
         produce(&producer, topic, 3..6).await;
-        assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
+        assert_eq!(consume_values(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
     }
 }
 
@@ -80,9 +80,9 @@ async fn killed_broker_is_fenced_before_its_session_times_out() {
 /// mistaken for an Apache Kafka broker that was not listening yet, so its partitions waited for the session timeout.
 #[tokio::test]
 async fn broker_killed_right_after_startup_is_fenced_promptly() {
-    let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION]);
+    let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION_TIMEOUT_CONFIG]);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     for _ in 0..2 {
         cluster.kill(3).await;
         wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
@@ -96,9 +96,14 @@ async fn broker_killed_right_after_startup_is_fenced_promptly() {
 /// listener.
 #[tokio::test]
 async fn dedicated_controller_fences_killed_broker_promptly() {
-    let mut cluster = Cluster::with_quorum("watched-apart", 3, Quorum::DedicatedController, &[LONG_SESSION]);
+    let mut cluster = Cluster::start_with_quorum(
+        "watched-apart",
+        3,
+        QuorumLayout::DedicatedController,
+        &[LONG_SESSION_TIMEOUT_CONFIG],
+    );
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     wait_until("the broker is unfenced", async || !is_fenced(&admin, 3).await).await;
     cluster.kill(3).await;
     wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
@@ -115,15 +120,16 @@ async fn is_fenced(admin: &Admin, node: i32) -> bool {
 /// responses to librdkafka.
 #[tokio::test]
 async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
-    let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION]);
+    let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION_TIMEOUT_CONFIG]);
     cluster.wait_ready().await;
-    let client = crate::client(&cluster).await;
+    let client = crate::connect_client(&cluster).await;
     create_topic(&client, "t", [3, 1, 2]).await;
     cluster.stop(4).await;
     cluster.kill(3).await;
     let admin = Admin::new(client);
     wait_until("both brokers are fenced", async || is_fenced(&admin, 3).await && is_fenced(&admin, 4).await).await;
-    let first = cluster.bootstrap().split(',').next().expect("the bootstrap list should not be empty").to_owned();
+    let first =
+        cluster.bootstrap_servers().split(',').next().expect("the bootstrap list should not be empty").to_owned();
     let metadata_for = async |software: &str, topics: Option<&[&str]>| {
         let mut options = ClientOptions::default();
         software.clone_into(&mut options.channel.software_name);

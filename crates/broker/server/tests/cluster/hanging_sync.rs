@@ -1,7 +1,7 @@
 //! Tests in which a sync of a metadata quorum file hangs. Requests that do not depend on it must still be served.
 
 use super::nodes::Cluster;
-use crate::{TIMEOUT, create_topic, produce, setup};
+use crate::{WAIT_TIMEOUT, create_topic, produce, setup};
 use client::Admin;
 use network::{Channel, ChannelOptions};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ impl HangingSyncDisk {
         let (test, hangs) = oneshot::channel();
         *self.pending_hang.lock() = Some((thread, test));
         async {
-            tokio::time::timeout(TIMEOUT, hangs)
+            tokio::time::timeout(WAIT_TIMEOUT, hangs)
                 .await
                 .expect("the thread should reach a sync in time")
                 .expect("the node should be running")
@@ -105,7 +105,8 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     let partitions = vec![FetchPartition::default()];
     let topics = vec![FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions, ..FetchTopic::default() }];
     let fetch = FetchRequest { topics, ..FetchRequest::default() };
-    let options = ChannelOptions { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..ChannelOptions::default() };
+    let options =
+        ChannelOptions { connect_timeout: WAIT_TIMEOUT, request_timeout: WAIT_TIMEOUT, ..ChannelOptions::default() };
     let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
     // Connections are assigned to event loops round-robin. Open more connections than there are loops, so that one of
     // them shares a loop with a pending fetch.
@@ -115,7 +116,10 @@ async fn persisting_a_vote_does_not_block_event_loops() {
         let response =
             channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("the request should get a response");
         assert_eq!(response.decode().expect("the response should decode").error_code, ErrorCode::NotController.code());
-        waiting.push((channel.start(&fetch, 17, TIMEOUT).await.expect("the request should be sent"), channel));
+        waiting.push((
+            channel.start_request(&fetch, 17, WAIT_TIMEOUT).await.expect("the request should be sent"),
+            channel,
+        ));
     }
     drop(guard);
     cluster.wait_ready().await;

@@ -1,7 +1,7 @@
 //! Heartbeats and fencing do not wait for disks or for an OAuth provider.
 
-use super::nodes::{Cluster, Quorum, features_at, wait_until};
-use crate::{TIMEOUT, client, create, produce, setup};
+use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
+use crate::{WAIT_TIMEOUT, connect_client, create, produce, setup};
 use client::{Admin, Client, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
@@ -79,7 +79,7 @@ impl DiskFileWrapper for GatedFile {
     }
 }
 
-fn start(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
+fn start_with_gated_disk(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
     let disk = Arc::new(GatedDisk::default());
     cluster.start_node_on_disk(node, Arc::clone(&disk) as Arc<dyn Disk>);
     disk
@@ -94,12 +94,12 @@ async fn leader_epochs(client: &Client) -> Vec<i32> {
 /// Hangs some nodes' disks while records are produced, and asserts that no broker is fenced. A node's disk hangs if
 /// `hangs(node_id, active_controller_id)` returns true.
 async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
-    let disks: Vec<_> = (1..=3).map(|node| start(&mut cluster, node)).collect();
+    let disks: Vec<_> = (1..=3).map(|node| start_with_gated_disk(&mut cluster, node)).collect();
     let (cluster, client, producer) = setup(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let before = leader_epochs(&client).await;
     let active = Admin::new(client.clone()).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;
-    let other = crate::client(&cluster).await;
+    let other = crate::connect_client(&cluster).await;
 
     let hanging = disks.iter().zip(1..).filter(|(_, node)| hangs(*node, active));
     let closed: Vec<ClosedGateGuard> = hanging.map(|(disk, _)| disk.io_gate.close()).collect();
@@ -116,7 +116,7 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     // succeed if an election happens meanwhile.
     let (_outcome, ()) = tokio::join!(create(&other, "meanwhile", &[]), hang);
 
-    tokio::time::timeout(TIMEOUT, producer.flush())
+    tokio::time::timeout(WAIT_TIMEOUT, producer.flush())
         .await
         .expect("the flush should not time out")
         .expect("the records should be acknowledged");
@@ -126,23 +126,23 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     assert_eq!(leader_epochs(&client).await, before);
 }
 
-fn three_nodes(name: &str, voters: usize, configs: &[(&'static str, &'static str)]) -> Cluster {
-    Cluster::format(name, 3, Quorum::Static(voters), configs, features_at(MetadataVersion::LATEST))
+fn format_three_node_cluster(name: &str, voters: usize, configs: &[(&'static str, &'static str)]) -> Cluster {
+    Cluster::format(name, 3, QuorumLayout::Static(voters), configs, features_at(MetadataVersion::LATEST))
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_every_disk_hangs() {
     tokio::join!(
-        assert_no_broker_fenced(three_nodes("hang-all-1", 1, &[]), |_, _| true),
-        assert_no_broker_fenced(three_nodes("hang-all-3", 3, &[]), |_, _| true),
+        assert_no_broker_fenced(format_three_node_cluster("hang-all-1", 1, &[]), |_, _| true),
+        assert_no_broker_fenced(format_three_node_cluster("hang-all-3", 3, &[]), |_, _| true),
     );
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_the_disks_of_some_nodes_hang() {
     tokio::join!(
-        assert_no_broker_fenced(three_nodes("hang-active", 3, &[]), |node, active| node == active),
-        assert_no_broker_fenced(three_nodes("hang-others", 3, &[]), |node, active| node != active),
+        assert_no_broker_fenced(format_three_node_cluster("hang-active", 3, &[]), |node, active| node == active),
+        assert_no_broker_fenced(format_three_node_cluster("hang-others", 3, &[]), |node, active| node != active),
     );
 }
 
@@ -165,7 +165,7 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
         provider
     };
     let provider = std::thread::Builder::new().spawn(fail_first).expect("the thread should spawn");
-    let mut cluster = three_nodes("hang-oauth", 3, &configs);
+    let mut cluster = format_three_node_cluster("hang-oauth", 3, &configs);
     cluster.add_listener("OAUTH");
     assert_no_broker_fenced(cluster, |_, _| true).await;
     provider.join().expect("the provider should not panic");
@@ -173,15 +173,15 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
 
 #[tokio::test]
 async fn a_controller_with_a_hanging_data_disk_still_fences_an_unresponsive_broker() {
-    let mut cluster = three_nodes("hang-fencing", 1, &[]);
-    let disk = start(&mut cluster, 1);
+    let mut cluster = format_three_node_cluster("hang-fencing", 1, &[]);
+    let disk = start_with_gated_disk(&mut cluster, 1);
     cluster.start_node(2);
     cluster.wait_ready().await;
     let _closed = disk.free_space_gate.close();
     cluster.add_configs(&[("broker.heartbeat.interval.ms", "3600000")]);
     cluster.start_node(3);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let is_fenced = async || client.refresh_all().await.is_ok_and(|cluster| !cluster.brokers.contains_key(&3));
     wait_until("broker 3 is fenced", is_fenced).await;
 }

@@ -52,7 +52,7 @@ pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<Interce
         quorum: Arc::clone(&quorum) as _,
         heartbeats: new_pool(),
         controller: new_pool(),
-        forwarding: new_pool(),
+        forwarded_requests: new_pool(),
         replicas: new_pool(),
         transactions: new_pool(),
         markers: new_pool(),

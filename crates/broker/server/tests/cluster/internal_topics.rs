@@ -1,8 +1,8 @@
 //! Internal topics: their replication, and the admin changes that would break them.
 
-use super::nodes::{Cluster, Quorum, SINGLE_NODE_CONFIGS, features_at, wait_until};
+use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, wait_until};
 use super::transactions;
-use crate::{TIMEOUT, client, create, set_config, setup};
+use crate::{WAIT_TIMEOUT, connect_client, create, set_config, setup};
 use client::{
     Admin, CommittedOffset, ConfigResource, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState,
     StateTopic, TransactionOptions,
@@ -19,22 +19,25 @@ const RETAINED_TOPICS: [&str; 2] = [REMOTE_LOG_METADATA, "__share_group_state"];
 const PARTITION_LOAD_METRICS: [&str; 2] =
     ["thalweg_group_coordinator_load_seconds_count", "thalweg_transaction_coordinator_load_seconds_count"];
 
-fn code<T>(result: Result<T, client::Error>) -> Option<ErrorCode> {
+fn error_code_of<T>(result: Result<T, client::Error>) -> Option<ErrorCode> {
     result.err().and_then(|error| error.code())
 }
 
 #[tokio::test]
 async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
     let cluster = Cluster::start_with("internal", 1, 1, &SINGLE_NODE_CONFIGS);
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let admin = Admin::new(client.clone());
     let set = async |topic: &str, name: &str, value: Option<&str>| {
-        code(set_config(&client, &ConfigResource::Topic(topic.to_owned()), name, value).await)
+        error_code_of(set_config(&client, &ConfigResource::Topic(topic.to_owned()), name, value).await)
     };
     let invalid = Some(ErrorCode::InvalidConfig);
-    assert_eq!(code(create(&client, "__remote.log_metadata", &[]).await), Some(ErrorCode::InvalidTopicException));
+    assert_eq!(
+        error_code_of(create(&client, "__remote.log_metadata", &[]).await),
+        Some(ErrorCode::InvalidTopicException)
+    );
     for topic in COMPACTED_TOPICS {
-        assert_eq!(code(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
+        assert_eq!(error_code_of(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
         create(&client, topic, &[]).await.expect("the topic should be created with its required configs added");
         assert_eq!(set(topic, "cleanup.policy", Some("compact,delete")).await, invalid, "{topic}");
         assert_eq!(set(topic, "cleanup.policy", None).await, invalid, "{topic}");
@@ -45,10 +48,14 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
             assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
         }
         assert_eq!(set(topic, "retention.ms", None).await, invalid, "{topic}");
-        assert_eq!(code(admin.delete_records(topic, 0, -1).await), Some(ErrorCode::InvalidTopicException));
+        assert_eq!(error_code_of(admin.delete_records(topic, 0, -1).await), Some(ErrorCode::InvalidTopicException));
     }
     for topic in COMPACTED_TOPICS.into_iter().chain(RETAINED_TOPICS) {
-        assert_eq!(code(admin.create_partitions(topic, 7, false).await), Some(ErrorCode::InvalidPartitions), "{topic}");
+        assert_eq!(
+            error_code_of(admin.create_partitions(topic, 7, false).await),
+            Some(ErrorCode::InvalidPartitions),
+            "{topic}"
+        );
         for (name, value) in [
             ("durability", "pagecache"),
             ("max.message.bytes", "1"),
@@ -62,7 +69,7 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
         // Topics whose names start with `__` cannot be deleted. A topic that stores the state of a built-in service can
         // be deleted, which resets that service.
         let expected = topic.starts_with("__").then_some(ErrorCode::InvalidRequest);
-        assert_eq!(code(admin.delete_topic(topic).await), expected, "{topic}");
+        assert_eq!(error_code_of(admin.delete_topic(topic).await), expected, "{topic}");
     }
 }
 
@@ -78,15 +85,15 @@ impl ReplayState for NoState {
 
 #[tokio::test]
 async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
-    let mut cluster = Cluster::format("late", 3, Quorum::Static(3), &[], features_at(MetadataVersion::LATEST));
+    let mut cluster = Cluster::format("late", 3, QuorumLayout::Static(3), &[], features_at(MetadataVersion::LATEST));
     (1..=2).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     let topic = StateTopic::new(client.clone(), "_schemas");
     let check = async {
         assert!(!topic.wait_until_applied(0, Duration::from_secs(2)).await, "two brokers should not be enough");
         cluster.start_node(3);
-        assert!(topic.wait_until_applied(0, TIMEOUT).await);
+        assert!(topic.wait_until_applied(0, WAIT_TIMEOUT).await);
     };
     tokio::select! {
         () = topic.replay_forever(&NoState) => unreachable!("replay_forever never returns"),
@@ -97,7 +104,7 @@ async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
 }
 
 /// Returns the sum of all series of a metric.
-fn total(metrics: &str, name: &str) -> f64 {
+fn sum_metric_series(metrics: &str, name: &str) -> f64 {
     let values = metrics.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next());
     values.map(|value| value.parse::<f64>().expect("the metric value should be a number")).sum()
 }
@@ -113,7 +120,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
         ("thalweg.metrics.listen", "127.0.0.1:0"),
     ];
     let (mut cluster, client, _) = setup(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
-    transactions::write(&transactions::producer(&client).await, 0, true).await;
+    transactions::write_in_transaction(&transactions::transactional_producer(&client).await, 0, true).await;
     let timeout = Duration::from_secs(3);
     let transactional = Some(TransactionOptions { id: "abandoned".to_owned(), timeout });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
@@ -136,7 +143,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
 
     let loads = async |cluster: &Cluster| {
         let metrics = cluster.metrics().await;
-        PARTITION_LOAD_METRICS.map(|name| total(&metrics, name))
+        PARTITION_LOAD_METRICS.map(|name| sum_metric_series(&metrics, name))
     };
     let before = loads(&cluster).await;
     assert!(before.iter().all(|loads| *loads > 0.0));

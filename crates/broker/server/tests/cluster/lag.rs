@@ -2,7 +2,7 @@
 //! monitors do) is not enough, and that lag history survives a change of coordinator.
 
 use super::nodes::{Cluster, wait_until};
-use crate::{TIMEOUT, client};
+use crate::{WAIT_TIMEOUT, connect_client};
 use client::{
     AcknowledgeType, Admin, Client, CommittedOffset, ConfigResource, DescribeGroupOptions, GroupMetadata, NewTopic,
     Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareConsumerOptions, TransactionOptions,
@@ -42,7 +42,7 @@ impl Fixture {
     async fn start(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> Fixture {
         let cluster = Cluster::start_with(name, nodes, nodes, configs);
         cluster.wait_ready().await;
-        let client = client(&cluster).await;
+        let client = connect_client(&cluster).await;
         let producer =
             Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
         Fixture { cluster, admin: Admin::new(client.clone()), client, producer }
@@ -57,7 +57,7 @@ impl Fixture {
     /// Creates a single-partition topic with the given number of records.
     async fn create_filled_topic(&self, topic: &str, records: i64) {
         self.create_topic(topic, 1, &[]).await;
-        write(&self.producer, topic, 0, records).await;
+        produce_records(&self.producer, topic, 0, records).await;
     }
 
     /// Commits an offset for an empty group named after the topic.
@@ -71,7 +71,7 @@ impl Fixture {
         self.admin.commit_member_offsets(member, &offsets).await.expect("the offsets should be committed");
     }
 
-    async fn transactional(&self, id: &str) -> Producer {
+    async fn transactional_producer(&self, id: &str) -> Producer {
         let transactional = TransactionOptions { id: id.to_owned(), timeout: Duration::from_secs(600) };
         let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
         let producer = Producer::new(self.client.clone(), options).await.expect("the producer should be created");
@@ -80,27 +80,27 @@ impl Fixture {
     }
 
     /// Returns the coordinator's lag report for a group.
-    async fn report(&self, group: &str, options: &str) -> Value {
+    async fn lag_report(&self, group: &str, options: &str) -> Value {
         let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options.to_owned()) };
         let described = self.admin.describe_group_with(group, &extras).await.expect("the group should exist");
         serde_json::from_str(&described.lag.expect("the description should include lag")).expect("JSON")
     }
 
     /// Returns a group's lag report from ListGroups, if it has one yet.
-    async fn listed(&self, group: &str) -> Option<Value> {
+    async fn lag_report_from_list_groups(&self, group: &str) -> Option<Value> {
         let all = self.admin.list_groups_with_lag(&[], &[], true).await.expect("ListGroups should succeed");
         let found = all.into_iter().find(|listed| listed.id == group)?;
         serde_json::from_str(&found.lag?).ok()
     }
 
     async fn channel(&self) -> Channel {
-        Channel::connect(&self.cluster.bootstrap(), ChannelOptions::default())
+        Channel::connect(&self.cluster.bootstrap_servers(), ChannelOptions::default())
             .await
             .expect("the connection should open")
     }
 }
 
-async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
+async fn produce_records(producer: &Producer, topic: &str, partition: i32, records: i64) {
     for _ in 0..records {
         let record = ProducerRecord {
             partition: Some(partition),
@@ -142,26 +142,26 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
     world.create_filled_topic("open", 10).await;
     world.commit("open", 10).await;
     // The transaction stays open: the producer is dropped without ending it.
-    write(&world.transactional("open").await, "open", 0, 30).await;
+    produce_records(&world.transactional_producer("open").await, "open", 0, 30).await;
     is("open", 0, 0, 30);
 
     world.create_topic("committed", 1, &[]).await;
-    let producer = world.transactional("committed").await;
-    write(&producer, "committed", 0, 10).await;
+    let producer = world.transactional_producer("committed").await;
+    produce_records(&producer, "committed", 0, 10).await;
     producer.commit().await.expect("the offsets should be committed");
     world.commit("committed", 10).await;
     is("committed", 0, 0, 0);
 
     world.create_filled_topic("aborted", 10).await;
-    let producer = world.transactional("aborted").await;
-    write(&producer, "aborted", 0, 30).await;
+    let producer = world.transactional_producer("aborted").await;
+    produce_records(&producer, "aborted", 0, 30).await;
     producer.abort().await.expect("the transaction should abort");
     world.commit("aborted", 10).await;
     is("aborted", 0, 0, 0);
 
     world.create_topic("some", 3, &[]).await;
     for partition in 0..3 {
-        write(&world.producer, "some", partition, 100).await;
+        produce_records(&world.producer, "some", partition, 100).await;
     }
     world.commit("some", 100).await;
     is("some", 200, 0, 0);
@@ -169,7 +169,7 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
     world.create_filled_topic("grown", 100).await;
     world.commit("grown", 100).await;
     world.admin.create_partitions("grown", 2, false).await.expect("the partition should be added");
-    write(&world.producer, "grown", 1, 50).await;
+    produce_records(&world.producer, "grown", 1, 50).await;
     is("grown", 50, 0, 0);
 
     world.create_filled_topic("ahead", 10).await;
@@ -197,14 +197,14 @@ async fn setup_member_groups(world: &Fixture) -> Vec<(&'static str, u64, u64, u6
     let frame = channel.send(&heartbeat, 1).await.expect("the request should get a response");
     let joined = frame.decode().expect("the response should decode");
     assert_eq!((joined.error_code, joined.error_message), (0, None));
-    world.commit_as(&member("live", joined.member_epoch), "live", 40).await;
+    world.commit_as(&member_metadata("live", joined.member_epoch), "live", 40).await;
 
     setup_streams_groups(world, &channel).await;
     setup_share_group(world).await;
     ["live", "streams", "streams-stopped", "share"].map(|group| (group, 60, 0, 0)).into()
 }
 
-fn member(group: &str, generation: i32) -> GroupMetadata {
+fn member_metadata(group: &str, generation: i32) -> GroupMetadata {
     GroupMetadata { group: group.to_owned(), member: "reader".to_owned(), generation, instance: None }
 }
 
@@ -230,7 +230,7 @@ async fn setup_streams_groups(world: &Fixture, channel: &Channel) {
         let frame = channel.send(&heartbeat, 0).await.expect("the request should get a response");
         let joined = frame.decode().expect("the response should decode");
         assert_eq!((joined.error_code, joined.error_message), (0, None));
-        world.commit_as(&member(group, joined.member_epoch), group, 40).await;
+        world.commit_as(&member_metadata(group, joined.member_epoch), group, 40).await;
         if !stays {
             let leaves = StreamsGroupHeartbeatRequest { member_epoch: -1, topology: None, ..heartbeat };
             let frame = channel.send(&leaves, 0).await.expect("the request should get a response");
@@ -254,7 +254,7 @@ async fn setup_share_group(world: &Fixture) {
     let mut left = 40;
     while left > 0 {
         reader.set_max_records(left);
-        for records in tokio::time::timeout(TIMEOUT, reader.poll())
+        for records in tokio::time::timeout(WAIT_TIMEOUT, reader.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed")
@@ -274,7 +274,7 @@ async fn setup_share_group(world: &Fixture) {
 }
 
 /// Returns the value of the first metric line that contains all `parts`.
-fn metric(text: &str, parts: &[&str]) -> Option<f64> {
+fn find_metric_value(text: &str, parts: &[&str]) -> Option<f64> {
     let line = text.lines().find(|line| parts.iter().all(|part| line.contains(part)))?;
     line.rsplit(' ').next()?.parse().ok()
 }
@@ -285,7 +285,7 @@ async fn lag_counts_only_readable_records() {
     // Write records with one key, then one more in a new segment, because the active segment is never compacted.
     let compacts = [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     world.create_topic("compacted", 1, &compacts).await;
-    write(&world.producer, "compacted", 0, 1_001).await;
+    produce_records(&world.producer, "compacted", 0, 1_001).await;
     let last = ProducerRecord {
         key: Some(b"k"),
         value: Some(b"v"),
@@ -303,12 +303,13 @@ async fn lag_counts_only_readable_records() {
     world.commit("compacted", 0).await;
     let mut expected = setup_scenarios(&world).await;
     expected.extend(setup_member_groups(&world).await);
-    wait_until("the log is compacted", async || lag_counts(&world.report("compacted", "").await)[0] == Some(2)).await;
+    wait_until("the log is compacted", async || lag_counts(&world.lag_report("compacted", "").await)[0] == Some(2))
+        .await;
     expected.push(("compacted", 2, 0, 0));
 
     let text = world.cluster.metrics().await;
     for (group, left, lost, in_transactions) in &expected {
-        let report = world.report(group, "").await;
+        let report = world.lag_report(group, "").await;
         assert_eq!(lag_counts(&report), [Some(*left), Some(*lost), Some(*in_transactions)], "{group}: {report}");
         let seconds = report["seconds"].as_f64().expect("the time lag should be known");
         assert_eq!(seconds > 0.0, *left > 0, "{group}: {report}");
@@ -317,21 +318,25 @@ async fn lag_counts_only_readable_records() {
             ("kminion_kafka_consumer_group_topic_lag", "group_id"),
             ("thalweg_group_lag_records", "group"),
         ] {
-            let reported = metric(&text, &[&format!("{name}{{{label}=\"{group}\",")]);
+            let reported = find_metric_value(&text, &[&format!("{name}{{{label}=\"{group}\",")]);
             assert_eq!(reported, Some(*left as f64), "{name} of {group}");
         }
-        let members = metric(&text, &[&format!("kafka_consumergroup_members{{consumergroup=\"{group}\"}}")]);
+        let members = find_metric_value(&text, &[&format!("kafka_consumergroup_members{{consumergroup=\"{group}\"}}")]);
         assert_eq!(members, Some(if ["live", "streams"].contains(group) { 1.0 } else { 0.0 }), "{group}");
     }
-    let state = async |group: &str| world.report(group, "").await["partitions"][0]["state"].clone();
+    let state = async |group: &str| world.lag_report(group, "").await["partitions"][0]["state"].clone();
     assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "negative_offset".into()));
-    assert_eq!(world.report("some", "").await["partitions"][2]["state"], "nothing_committed");
+    assert_eq!(world.lag_report("some", "").await["partitions"][2]["state"], "nothing_committed");
     // ListGroups reports lag from a sample that is taken once a minute, so wait for the first sample.
     wait_until("all groups are sampled", async || {
-        world.listed("share").await.is_some() && world.listed("behind").await.is_some()
+        world.lag_report_from_list_groups("share").await.is_some()
+            && world.lag_report_from_list_groups("behind").await.is_some()
     })
     .await;
-    assert_eq!(lag_counts(&world.listed("behind").await.expect("the group should have a lag report"))[0], Some(60));
+    assert_eq!(
+        lag_counts(&world.lag_report_from_list_groups("behind").await.expect("the group should have a lag report"))[0],
+        Some(60)
+    );
 
     world.admin.delete_topic("behind").await.expect("the topic should be deleted");
     wait_until("the deleted topic's offsets are removed", async || {
@@ -363,13 +368,17 @@ async fn lag_history_survives_coordinator_changes() {
         world.cluster.advance_minutes(minutes);
         let due = sampled + minutes * 60_000;
         wait_until("the group is sampled", async || {
-            sampled = world.listed("t").await.and_then(|listed| listed["at_ms"].as_i64()).unwrap_or(sampled);
+            sampled = world
+                .lag_report_from_list_groups("t")
+                .await
+                .and_then(|listed| listed["at_ms"].as_i64())
+                .unwrap_or(sampled);
             sampled > due
         })
         .await;
     }
     let hour = r#"{"since_ms": 3600000}"#;
-    let mut before = history_summary(&world.report("t", hour).await);
+    let mut before = history_summary(&world.lag_report("t", hour).await);
     // The history spans 11 minutes, or 12 if the real clock crosses a minute boundary during the test.
     assert!(before.0 == 50 && (11..=12).contains(&(before.2 - before.1)), "{before:?}");
     world.commit("t", 60).await;
@@ -383,7 +392,11 @@ async fn lag_history_survives_coordinator_changes() {
         world.cluster.advance_minutes(1);
         let last = sampled;
         wait_until("the new coordinator samples the group", async || {
-            sampled = world.listed("t").await.and_then(|listed| listed["at_ms"].as_i64()).unwrap_or(sampled);
+            sampled = world
+                .lag_report_from_list_groups("t")
+                .await
+                .and_then(|listed| listed["at_ms"].as_i64())
+                .unwrap_or(sampled);
             sampled > last
         })
         .await;
@@ -391,7 +404,7 @@ async fn lag_history_survives_coordinator_changes() {
         // advanced, or while the topic had no leader.
         let mut after = before;
         wait_until("the lag history continues", async || {
-            after = history_summary(&world.report("t", hour).await);
+            after = history_summary(&world.lag_report("t", hour).await);
             after.2 > before.2
         })
         .await;
@@ -426,7 +439,7 @@ async fn every_group_is_sampled_each_minute() {
         let topic = format!("t{topic}");
         world.create_topic(&topic, 10, &[]).await;
         for partition in 0..10 {
-            write(&world.producer, &topic, partition, 10).await;
+            produce_records(&world.producer, &topic, partition, 10).await;
             offsets.insert(
                 (topic.clone(), partition),
                 CommittedOffset { offset: 10, leader_epoch: -1, metadata: String::new() },

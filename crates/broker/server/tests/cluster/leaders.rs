@@ -1,8 +1,8 @@
 //! Leader and replica changes: elections, throttled reassignments, and how they appear to clients and in metrics.
 
-use super::authentication::{USERS, client_options, security};
+use super::authentication::{PLAIN_JAAS_CONFIG, client_options, client_security};
 use super::nodes::{Cluster, wait_until};
-use crate::{consume, produce};
+use crate::{consume_values, produce};
 use client::{
     Acks, Admin, Client, ClientOptions, ConfigResource, NewTopic, PartitionMetadata, PoolId, Producer, ProducerOptions,
 };
@@ -15,7 +15,7 @@ use types::{ErrorCode, Uuid};
 
 /// A one-hour broker session timeout. On a busy machine a shorter session could expire, which would move the broker's
 /// partitions to other leaders.
-const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
+const LONG_SESSION_TIMEOUT_CONFIG: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
 /// Configs for a client listener that requires SASL and a plaintext inter-broker listener. The brokers have no
 /// credentials, so replication fails if a broker connects to the client listener by mistake.
@@ -23,15 +23,15 @@ const TWO_LISTENERS: [(&str, &str); 5] = [
     ("inter.broker.listener.name", "INTERNAL"),
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN"),
-    ("listener.name.plaintext.plain.sasl.jaas.config", USERS),
-    LONG_SESSION,
+    ("listener.name.plaintext.plain.sasl.jaas.config", PLAIN_JAAS_CONFIG),
+    LONG_SESSION_TIMEOUT_CONFIG,
 ];
 
 /// Starts three brokers, with node 1 as the only controller.
 async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, configs);
     cluster.wait_ready().await;
-    let client = crate::client(&cluster).await;
+    let client = crate::connect_client(&cluster).await;
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     (cluster, Admin::new(client), producer)
@@ -53,7 +53,7 @@ async fn reassign(admin: &Admin, topic: &str, replicas: &[i32]) {
 }
 
 /// Requests a leader election for partition 0, and returns the error if it fails.
-async fn elect(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
+async fn elect_leader(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
     let errors =
         admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("the request should get a response");
     errors.first().map(|errors| errors.error.code().expect("the error should have a code"))
@@ -69,7 +69,7 @@ async fn wait_for_leader_and_isr(admin: &Admin, topic: &str, leader: i32, isr: &
 }
 
 /// Returns the sum of `thalweg_NAME` over the running nodes.
-async fn metric(cluster: &Cluster, name: &str) -> i64 {
+async fn sum_metric_across_nodes(cluster: &Cluster, name: &str) -> i64 {
     let (text, start) = (cluster.metrics().await, format!("thalweg_{name} "));
     let values = text.lines().filter_map(|line| line.strip_prefix(&start));
     values
@@ -80,13 +80,14 @@ async fn metric(cluster: &Cluster, name: &str) -> i64 {
 
 async fn wait_for_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
     for (name, value) in expected {
-        wait_until(&format!("{name} is {value}"), async || metric(cluster, name).await == *value).await;
+        wait_until(&format!("{name} is {value}"), async || sum_metric_across_nodes(cluster, name).await == *value)
+            .await;
     }
 }
 
 #[tokio::test]
 async fn metrics_track_a_replica_that_stops_and_returns() {
-    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
+    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION_TIMEOUT_CONFIG];
     let (mut cluster, admin, producer) = setup("replica-metrics", &configs).await;
     let (under_replicated, lag) = ("under_replicated_partitions", "replica_lag_records");
     let (shrinks, expansions) = ("isr_shrinks_total", "isr_expansions_total");
@@ -111,21 +112,21 @@ async fn metrics_track_a_replica_that_stops_and_returns() {
 #[tokio::test]
 async fn out_of_sync_replica_leads_only_after_unclean_election() {
     let rare_checkpoints = ("replica.high.watermark.checkpoint.interval.ms", "3600000");
-    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION];
+    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION_TIMEOUT_CONFIG];
     let (mut cluster, admin, producer) = setup("unclean", &configs).await;
     create_topic(&admin, "t", &[2, 3], &[]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
     produce(&producer, "t", 5..10).await;
-    assert_eq!(metric(&cluster, "offline_partitions").await, 0);
+    assert_eq!(sum_metric_across_nodes(&cluster, "offline_partitions").await, 0);
     cluster.stop(2).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
     wait_for_metrics(&cluster, &[("fenced_brokers", 1), ("offline_partitions", 1), ("elections_total", 0)]).await;
-    assert_eq!(elect(&admin, "t", false).await, Some(ErrorCode::PreferredLeaderNotAvailable));
+    assert_eq!(elect_leader(&admin, "t", false).await, Some(ErrorCode::PreferredLeaderNotAvailable));
     assert_eq!(admin.describe_topic("t").await.expect("the topic should exist").partitions[0].leader, -1);
 
-    assert_eq!(elect(&admin, "t", true).await, None);
+    assert_eq!(elect_leader(&admin, "t", true).await, None);
     wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
     wait_for_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
     // The records that only node 2 had are lost, and node 2 truncates them when it returns. That leaves a gap in the
@@ -142,14 +143,14 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
     assert!(checkpoint.contains("\nt 0 5\n"), "{checkpoint}");
     cluster.stop(3).await;
     wait_for_leader_and_isr(&admin, "t", 2, &[2]).await;
-    assert_eq!(consume(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
+    assert_eq!(consume_values(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
 }
 
 /// Regression test: node 2 kept its log start offset of 8 and joined the ISR without the acknowledged records at
 /// offsets 5 to 7.
 #[tokio::test]
 async fn follower_truncates_below_its_log_start_offset_after_unclean_election() {
-    let (mut cluster, admin, producer) = setup("below-start", &[LONG_SESSION]).await;
+    let (mut cluster, admin, producer) = setup("below-start", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
     create_topic(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
@@ -172,12 +173,12 @@ async fn follower_truncates_below_its_log_start_offset_after_unclean_election() 
     wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
     cluster.stop(3).await;
     wait_for_leader_and_isr(&admin, "t", 2, &[2]).await;
-    assert_eq!(consume(admin.client(), "t", 1).await, (10..16).collect::<Vec<_>>());
+    assert_eq!(consume_values(admin.client(), "t", 1).await, (10..16).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn auto_leader_rebalance_restores_preferred_leader() {
-    let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION];
+    let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION_TIMEOUT_CONFIG];
     let (mut cluster, admin, producer) = setup("preferred", &configs).await;
     create_topic(&admin, "t", &[3, 1], &[]).await;
     produce(&producer, "t", 0..3).await;
@@ -186,14 +187,15 @@ async fn auto_leader_rebalance_restores_preferred_leader() {
     produce(&producer, "t", 3..6).await;
     cluster.start_node(3);
     wait_for_leader_and_isr(&admin, "t", 3, &[1, 3]).await;
-    assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+    assert_eq!(consume_values(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }
 
 /// Each fetch returns one batch, and the throttle allows one batch every 11 s. Replicating all 40 batches would exceed
 /// the test timeout, so the reassignment completes only if deleting the config lifts the throttle.
 #[tokio::test]
 async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() {
-    let (cluster, admin, producer) = setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
+    let (cluster, admin, producer) =
+        setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION_TIMEOUT_CONFIG]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
         admin
@@ -219,14 +221,15 @@ async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() 
     set_rate(None).await;
     wait_for_leader_and_isr(&admin, "held", 2, &[2]).await;
     assert_eq!(admin.reassignments().await.expect("the request should get a response"), []);
-    assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
+    assert_eq!(consume_values(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
 }
 
 /// The follower throttle allows one batch every 11 s. Regression test: a throttled follower fetched once a second
 /// regardless of the configured rate.
 #[tokio::test]
 async fn follower_throttle_applies_until_config_is_deleted() {
-    let configs = [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION];
+    let configs =
+        [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION_TIMEOUT_CONFIG];
     let (cluster, admin, producer) = setup("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("follower.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
@@ -255,8 +258,8 @@ async fn follower_throttle_applies_until_config_is_deleted() {
 async fn replication_and_leader_hints_use_the_correct_listener() {
     let cluster = Cluster::start_with("two-listeners", 3, 1, &TWO_LISTENERS);
     cluster.wait_ready().await;
-    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
+    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let outside = Client::connect(&cluster.bootstrap_servers(), alice).await.expect("alice should authenticate");
     let inside = Client::connect(&cluster.inter_broker_addresses(), ClientOptions::default())
         .await
         .expect("the client should connect");
@@ -265,15 +268,15 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     let confirmed_by_all = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
     let producer = Producer::new(outside.clone(), confirmed_by_all).await.expect("the producer should be created");
     produce(&producer, "t", 0..5).await;
-    assert_eq!(consume(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
+    assert_eq!(consume_values(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
 
     // A follower serves consumers (KIP-392), and redirects one only if the consumer's leader epoch is stale.
     reassign(&admin, "t", &[2, 1, 3]).await;
-    assert_eq!(elect(&admin, "t", false).await, None);
+    assert_eq!(elect_leader(&admin, "t", false).await, None);
     wait_for_leader_and_isr(&admin, "t", 2, &[1, 2, 3]).await;
     let topic = admin.describe_topic("t").await.expect("the topic should exist");
     let leader = (2, topic.partitions[0].leader_epoch);
-    for (client, addresses) in [(&outside, cluster.bootstrap()), (&inside, cluster.inter_broker_addresses())] {
+    for (client, addresses) in [(&outside, cluster.bootstrap_servers()), (&inside, cluster.inter_broker_addresses())] {
         let addresses: Vec<&str> = addresses.split(',').collect();
         wait_until("all brokers are listed", async || {
             client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3)
@@ -341,7 +344,7 @@ async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> Lea
 /// left to elect leaders, so those partitions would be unavailable until the node restarts.
 #[tokio::test]
 async fn sole_controller_moves_its_leaderships_before_stopping() {
-    let (mut cluster, admin, producer) = setup("only-voter-stops", &[LONG_SESSION]).await;
+    let (mut cluster, admin, producer) = setup("only-voter-stops", &[LONG_SESSION_TIMEOUT_CONFIG]).await;
     create_topic(&admin, "led", &[1, 2, 3], &[]).await;
     create_topic(&admin, "followed", &[3, 1, 2], &[]).await;
     produce(&producer, "led", 0..3).await;
@@ -355,5 +358,5 @@ async fn sole_controller_moves_its_leaderships_before_stopping() {
     }
     cluster.start_node(1);
     wait_for_leader_and_isr(&admin, "led", 2, &[1, 2, 3]).await;
-    assert_eq!(consume(admin.client(), "led", 6).await, [0, 1, 2, 3, 4, 5]);
+    assert_eq!(consume_values(admin.client(), "led", 6).await, [0, 1, 2, 3, 4, 5]);
 }

@@ -1,7 +1,7 @@
 //! A node's coordinators see a metadata change before the node's published metadata includes it.
 
 use super::nodes::{Cluster, wait_until};
-use crate::{client, read};
+use crate::{connect_client, read_partition_values};
 use client::{
     Admin, Client, Isolation, Producer, ProducerOptions, ProducerRecord, QuorumDescription, TransactionOptions,
 };
@@ -11,10 +11,10 @@ use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 use thalweg_server::Environment;
 
-const STATES: &str = "__transaction_state";
+const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 /// The number of partitions that a metadata change must open for the node to call its memory release hook just before
 /// publishing that change. The test uses the hook to block publishing.
-const MANY_PARTITIONS: i32 = 256;
+const MEMORY_RELEASE_MIN_PARTITIONS: i32 = 256;
 
 /// Blocks the metadata publisher until dropped.
 type BlockGuard = mpsc::SyncSender<Infallible>;
@@ -54,16 +54,16 @@ async fn new_coordinator_writes_markers_to_topic_missing_from_published_metadata
     cluster.stop(2).await;
     cluster.start_node_in_env(2, Environment { release_memory: block_publisher, ..Environment::real() });
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
-    create_topic(&client, STATES, 1, &[3, 2]).await;
+    let client = connect_client(&cluster).await;
+    create_topic(&client, TRANSACTION_STATE_TOPIC, 1, &[3, 2]).await;
     create_topic(&client, "old", 1, &[1]).await;
     let (sender, mut guard_rx) = tokio::sync::mpsc::channel(1);
     GUARD_SENDER.set(sender).expect("only this test should set the guard sender");
-    create_topic(&client, "first-hold", MANY_PARTITIONS, &[2]).await;
+    create_topic(&client, "first-hold", MEMORY_RELEASE_MIN_PARTITIONS, &[2]).await;
     let first_guard = guard_rx.recv().await;
 
     create_topic(&client, "new", 1, &[1]).await;
-    create_topic(&client, "second-hold", MANY_PARTITIONS, &[2]).await;
+    create_topic(&client, "second-hold", MEMORY_RELEASE_MIN_PARTITIONS, &[2]).await;
     let transactional = Some(TransactionOptions { id: "id".to_owned(), timeout: Duration::from_secs(600) });
     let producer = Producer::new(client.clone(), ProducerOptions { transactional, ..ProducerOptions::default() });
     let producer = producer.await.expect("the producer should be created");
@@ -75,7 +75,8 @@ async fn new_coordinator_writes_markers_to_topic_missing_from_published_metadata
     producer.flush().await.expect("both records should be acknowledged");
     cluster.kill(3).await;
     let admin = Admin::new(client.clone());
-    let has_moved = async || admin.describe_topic(STATES).await.is_ok_and(|topic| topic.partitions[0].leader == 2);
+    let has_moved =
+        async || admin.describe_topic(TRANSACTION_STATE_TOPIC).await.is_ok_and(|topic| topic.partitions[0].leader == 2);
     wait_until("node 2 leads the coordinator partition", has_moved).await;
     // Make another metadata change. Fetching its records tells node 2 that the leader election has been committed.
     create_topic(&client, "later", 1, &[1]).await;
@@ -88,7 +89,7 @@ async fn new_coordinator_writes_markers_to_topic_missing_from_published_metadata
     let second_guard = guard_rx.recv().await;
 
     producer.commit().await.expect("the transaction should commit");
-    assert_eq!(read(&client, Isolation::ReadCommitted, "old", 0, 1).await, [7]);
+    assert_eq!(read_partition_values(&client, Isolation::ReadCommitted, "old", 0, 1).await, [7]);
     drop(second_guard);
-    assert_eq!(read(&client, Isolation::ReadCommitted, "new", 0, 1).await, [7]);
+    assert_eq!(read_partition_values(&client, Isolation::ReadCommitted, "new", 0, 1).await, [7]);
 }

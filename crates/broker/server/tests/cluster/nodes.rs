@@ -30,10 +30,10 @@ pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Timeout for waits. Generous because the machine may be very busy.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-struct Member {
+struct ClusterNode {
     node: Option<Node>,
     dir: TempDir,
     client_port: ReservedPort,
@@ -45,7 +45,7 @@ struct Member {
 
 /// The initial layout of the metadata quorum.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Quorum {
+pub(crate) enum QuorumLayout {
     /// A static quorum with this many voters.
     Static(usize),
     /// Node 1 is the only voter, and the others are controllers that may join.
@@ -71,8 +71,8 @@ impl Clock for AdvanceableClock {
 
 /// A test cluster with nodes 1, 2 and so on.
 pub(crate) struct Cluster {
-    members: Vec<Member>,
-    quorum: Quorum,
+    members: Vec<ClusterNode>,
+    quorum: QuorumLayout,
     /// Extra configs for every node.
     configs: Vec<(&'static str, &'static str)>,
     /// Offset added to every node's wall clock, in milliseconds.
@@ -104,18 +104,18 @@ impl Cluster {
         controllers: i32,
         configs: &[(&'static str, &'static str)],
     ) -> Cluster {
-        Self::with_quorum(
+        Self::start_with_quorum(
             name,
             nodes,
-            Quorum::Static(usize::try_from(controllers).expect("the controller count should not be negative")),
+            QuorumLayout::Static(usize::try_from(controllers).expect("the controller count should not be negative")),
             configs,
         )
     }
 
-    pub(crate) fn with_quorum(
+    pub(crate) fn start_with_quorum(
         name: &str,
         nodes: i32,
-        quorum: Quorum,
+        quorum: QuorumLayout,
         configs: &[(&'static str, &'static str)],
     ) -> Cluster {
         let mut cluster = Self::format(name, nodes, quorum, configs, features_at(MetadataVersion::LATEST));
@@ -127,7 +127,7 @@ impl Cluster {
     pub(crate) fn format(
         name: &str,
         nodes: i32,
-        quorum: Quorum,
+        quorum: QuorumLayout,
         configs: &[(&'static str, &'static str)],
         features: Features,
     ) -> Cluster {
@@ -135,8 +135,9 @@ impl Cluster {
             let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
             let (client_port, controller_port) = (ReservedPort::new(), ReservedPort::new());
             let inter_broker_port = ReservedPort::new();
-            let member = Member { node: None, dir, client_port, controller_port, inter_broker_port, start_count: 0 };
-            member.format(id, directory(id), quorum, &features);
+            let member =
+                ClusterNode { node: None, dir, client_port, controller_port, inter_broker_port, start_count: 0 };
+            member.format(id, initial_directory_id(id), quorum, &features);
             member
         };
         let members = (1..=nodes).map(member).collect();
@@ -163,20 +164,20 @@ impl Cluster {
     /// Replaces a stopped node's disk with an empty one.
     pub(crate) fn replace_disk(&mut self, id: i32) {
         let (quorum, features) = (self.quorum, self.features.clone());
-        let member = self.member(id);
+        let member = self.node_mut(id);
         std::fs::remove_dir_all(&*member.dir).expect("the directory should be removed");
         std::fs::create_dir(&*member.dir).expect("the directory should be created");
-        member.format(id, Uuid(directory(id).0 + 1_000), quorum, &features);
+        member.format(id, Uuid(initial_directory_id(id).0 + 1_000), quorum, &features);
     }
 
     /// Assigns a new port to a stopped controller and returns it.
     pub(crate) fn change_controller_port(&mut self, id: i32) -> u16 {
-        let member = self.member(id);
+        let member = self.node_mut(id);
         member.controller_port = ReservedPort::new();
         member.controller_port.address().port()
     }
 
-    fn member(&mut self, id: i32) -> &mut Member {
+    fn node_mut(&mut self, id: i32) -> &mut ClusterNode {
         &mut self.members[usize::try_from(id - 1).expect("node IDs should start at 1")]
     }
 
@@ -195,7 +196,7 @@ impl Cluster {
         let properties = self.properties(id);
         let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         let clock_offset = Arc::clone(&self.clock_offset_ms);
-        let member = self.member(id);
+        let member = self.node_mut(id);
         member.start_count += 1;
         let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count;
         let environment =
@@ -208,11 +209,11 @@ impl Cluster {
         let (clients, controllers) = (member.client_port.address(), member.controller_port.address());
         let both = ("broker,controller", format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"));
         let (roles, mut listeners) = match self.quorum {
-            Quorum::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
-            Quorum::Dynamic => both,
-            Quorum::Standalone => ("broker,controller", format!("PLAINTEXT://{clients}")),
-            Quorum::DedicatedController if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
-            Quorum::Static(_) | Quorum::DedicatedController => ("broker", format!("PLAINTEXT://{clients}")),
+            QuorumLayout::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
+            QuorumLayout::Dynamic => both,
+            QuorumLayout::Standalone => ("broker,controller", format!("PLAINTEXT://{clients}")),
+            QuorumLayout::DedicatedController if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
+            QuorumLayout::Static(_) | QuorumLayout::DedicatedController => ("broker", format!("PLAINTEXT://{clients}")),
         };
         let inter_broker = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name");
         if let Some(name) = inter_broker.map(|(_, name)| *name).or(self.second_listener) {
@@ -224,7 +225,10 @@ impl Cluster {
             ("node.id", id.to_string()),
             self.quorum_config(),
             ("listeners", listeners),
-            ("controller.listener.names", if self.quorum == Quorum::Standalone { "" } else { "CONTROLLER" }.to_owned()),
+            (
+                "controller.listener.names",
+                if self.quorum == QuorumLayout::Standalone { "" } else { "CONTROLLER" }.to_owned(),
+            ),
             ("log.dirs", member.dir.display().to_string()),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ] {
@@ -241,10 +245,10 @@ impl Cluster {
             voters.collect::<Vec<_>>().join(",")
         };
         match self.quorum {
-            Quorum::Static(count) => ("controller.quorum.voters", voters(count)),
-            Quorum::DedicatedController => ("controller.quorum.voters", voters(1)),
-            Quorum::Standalone => ("controller.quorum.voters", String::new()),
-            Quorum::Dynamic => {
+            QuorumLayout::Static(count) => ("controller.quorum.voters", voters(count)),
+            QuorumLayout::DedicatedController => ("controller.quorum.voters", voters(1)),
+            QuorumLayout::Standalone => ("controller.quorum.voters", String::new()),
+            QuorumLayout::Dynamic => {
                 let all: Vec<String> = addresses.clone().map(|address| address.to_string()).collect();
                 ("controller.quorum.bootstrap.servers", all.join(","))
             }
@@ -270,8 +274,8 @@ impl Cluster {
     }
 
     /// Returns the addresses of all brokers.
-    pub(crate) fn bootstrap(&self) -> String {
-        let brokers = self.members.iter().skip(usize::from(self.quorum == Quorum::DedicatedController));
+    pub(crate) fn bootstrap_servers(&self) -> String {
+        let brokers = self.members.iter().skip(usize::from(self.quorum == QuorumLayout::DedicatedController));
         let addresses = brokers.map(|member| member.client_port.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
@@ -288,7 +292,7 @@ impl Cluster {
     }
 
     /// Returns the extension and length of each file in a partition's directory on a node.
-    fn files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
+    fn partition_files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
         let entries = std::fs::read_dir(self.members[id - 1].dir.join(partition)).into_iter().flatten();
         let files = entries.flatten().filter_map(|entry| {
             let kind = entry.path().extension()?.to_str()?.to_owned();
@@ -317,7 +321,7 @@ impl Cluster {
     }
 
     /// Returns whether a node's log directory contains this file.
-    pub(crate) fn has(&self, id: usize, file: &str) -> bool {
+    pub(crate) fn log_dir_contains_file(&self, id: usize, file: &str) -> bool {
         self.members[id - 1].dir.join(file).exists()
     }
 
@@ -328,28 +332,28 @@ impl Cluster {
 
     /// Returns the total size of a partition's segments on a node.
     pub(crate) fn log_bytes(&self, id: usize, partition: &str) -> u64 {
-        self.files(id, partition).into_iter().filter(|(kind, _)| kind == "log").map(|(_, len)| len).sum()
+        self.partition_files(id, partition).into_iter().filter(|(kind, _)| kind == "log").map(|(_, len)| len).sum()
     }
 
     /// Returns whether a partition's directory on a node has a file with this extension.
     pub(crate) fn has_file(&self, id: usize, partition: &str, kind: &str) -> bool {
-        self.files(id, partition).iter().any(|(found, _)| found == kind)
+        self.partition_files(id, partition).iter().any(|(found, _)| found == kind)
     }
 
     /// Returns whether a node's log directory has the clean shutdown marker.
     pub(crate) fn is_marked_clean(&self, id: usize) -> bool {
-        self.has(id, ".kafka_cleanshutdown")
+        self.log_dir_contains_file(id, ".kafka_cleanshutdown")
     }
 
     /// Stops a node as if it were killed.
     pub(crate) async fn kill(&mut self, id: i32) {
-        let node = self.member(id).node.take().expect("the node should be running");
+        let node = self.node_mut(id).node.take().expect("the node should be running");
         run_on_thread(move || drop(node)).await;
     }
 
     /// Stops a node cleanly.
     pub(crate) async fn stop(&mut self, id: i32) {
-        let node = self.member(id).node.take().expect("the node should be running");
+        let node = self.node_mut(id).node.take().expect("the node should be running");
         run_on_thread(move || node.shutdown()).await.expect("the node should stop cleanly");
     }
 
@@ -361,8 +365,9 @@ impl Cluster {
 
     /// Waits until every partition of a topic has `replicas` in-sync replicas.
     pub(crate) async fn wait_in_sync(&self, topic: &str, replicas: usize) {
-        let client =
-            Client::connect(&self.bootstrap(), ClientOptions::default()).await.expect("the client should connect");
+        let client = Client::connect(&self.bootstrap_servers(), ClientOptions::default())
+            .await
+            .expect("the client should connect");
         let admin = Admin::new(client);
         let are_in_sync = async || {
             let described = admin.describe_topic(topic).await;
@@ -388,20 +393,20 @@ pub(crate) async fn wait_until(description: &str, mut is_so: impl AsyncFnMut() -
         }
     };
     assert!(
-        tokio::time::timeout(TIMEOUT, ticker).await.is_ok(),
-        "timed out after {TIMEOUT:?} waiting until {description}"
+        tokio::time::timeout(WAIT_TIMEOUT, ticker).await.is_ok(),
+        "timed out after {WAIT_TIMEOUT:?} waiting until {description}"
     );
 }
 
 /// Returns the ID of a node's initial log directory.
-fn directory(id: i32) -> Uuid {
+fn initial_directory_id(id: i32) -> Uuid {
     Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_0000 + u128::from(id.unsigned_abs()))
 }
 
-impl Member {
+impl ClusterNode {
     /// Writes the same files as the `storage format` command. In a dynamic quorum, the first voter is formatted as with
     /// `--standalone`, and every other node as with `--no-initial-controllers`.
-    fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum, features: &Features) {
+    fn format(&self, node_id: i32, directory_id: Uuid, quorum: QuorumLayout, features: &Features) {
         let address = self.controller_port.address();
         let endpoint =
             VoterEndpoint { name: "CONTROLLER".into(), host: address.ip().to_string(), port: address.port() };
@@ -412,7 +417,7 @@ impl Member {
             min_kraft_version: 0,
             max_kraft_version: 1,
         };
-        let is_founder = matches!(quorum, Quorum::Dynamic | Quorum::Standalone) && node_id == 1;
+        let is_founder = matches!(quorum, QuorumLayout::Dynamic | QuorumLayout::Standalone) && node_id == 1;
         let voters = is_founder.then(|| Voters { voters: vec![founder] });
         let now = Timestamp(1_790_000_000_000);
         let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
@@ -427,7 +432,7 @@ impl Member {
 }
 
 /// Parses record values as numbers.
-pub(crate) fn values(records: &PartitionRecords) -> Vec<u32> {
+pub(crate) fn parse_record_values(records: &PartitionRecords) -> Vec<u32> {
     let mut values = Vec::new();
     let number = |value: Option<&[u8]>| std::str::from_utf8(value?).ok()?.parse().ok();
     let mut visit = |record: &record::RecordView<'_>| {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 async fn planning_uses_target_replicas_of_ongoing_reassignment() {
     let mut cluster = Cluster::start_with("plan", 3, 1, &[]);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     let assignments = BTreeMap::from([(0, vec![2, 1])]);
     let topic = NewTopic { name: "t".to_owned(), assignments, ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("the topic should be created");

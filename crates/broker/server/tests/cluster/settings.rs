@@ -1,16 +1,16 @@
 //! Dynamic broker configuration (KIP-226).
 
-use super::authentication::{SASL_SSL_CONFIGS, USERS, client_options, security};
+use super::authentication::{PLAIN_JAAS_CONFIG, SASL_SSL_CONFIGS, client_options, client_security};
 use super::nodes::{Cluster, wait_until};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-const NODE: ConfigResource = ConfigResource::Broker(Some(1));
+const NODE_1_RESOURCE: ConfigResource = ConfigResource::Broker(Some(1));
 
-async fn alter(admin: &Admin, name: &str, value: Option<&str>) -> Result<(), ErrorCode> {
+async fn alter_broker_config(admin: &Admin, name: &str, value: Option<&str>) -> Result<(), ErrorCode> {
     let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
-    let altered = admin.alter_configs(&NODE, &changes).await;
+    let altered = admin.alter_configs(&NODE_1_RESOURCE, &changes).await;
     altered.map_err(|error| error.code().unwrap_or_else(|| panic!("{error}")))
 }
 
@@ -18,20 +18,20 @@ async fn alter(admin: &Admin, name: &str, value: Option<&str>) -> Result<(), Err
 async fn new_connections_use_dynamic_security_configs() {
     let mut cluster = Cluster::start_with("settings", 1, 1, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
-    let bootstrap = cluster.bootstrap();
+    let bootstrap = cluster.bootstrap_servers();
     let connect = async |user: &str| {
-        Client::connect(&bootstrap, client_options(security("SASL_SSL", "PLAIN", user, "s3cret"))).await
+        Client::connect(&bootstrap, client_options(client_security("SASL_SSL", "PLAIN", user, "s3cret"))).await
     };
-    let alice = client_options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(client_security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
     let admin = Admin::new(Client::connect(&bootstrap, alice).await.expect("alice should authenticate"));
     assert!(connect("carol").await.is_err());
 
     // Add another user, whose password must stay hidden.
-    let users = format!("{} user_carol=\"s3cret\";", USERS.trim_end_matches(';'));
+    let users = format!("{} user_carol=\"s3cret\";", PLAIN_JAAS_CONFIG.trim_end_matches(';'));
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
-    assert_eq!(alter(&admin, name, Some(&users)).await, Ok(()));
+    assert_eq!(alter_broker_config(&admin, name, Some(&users)).await, Ok(()));
     wait_until("carol can authenticate", async || connect("carol").await.is_ok()).await;
-    let described = admin.describe_configs(&NODE).await.expect("DescribeConfigs should succeed");
+    let described = admin.describe_configs(&NODE_1_RESOURCE).await.expect("DescribeConfigs should succeed");
     let entry = described.iter().find(|entry| entry.name == name).expect("the config should be listed");
     assert!(entry.sensitive && entry.value.is_none(), "S45: {entry:?}");
 
@@ -45,14 +45,18 @@ async fn new_connections_use_dynamic_security_configs() {
         ("ssl.keystore.location", "/none"),
         ("delegation.token.secret.key", "key"),
     ] {
-        assert_eq!(alter(&admin, name, Some(value)).await, Err(ErrorCode::InvalidRequest), "{name}={value}");
+        assert_eq!(
+            alter_broker_config(&admin, name, Some(value)).await,
+            Err(ErrorCode::InvalidRequest),
+            "{name}={value}"
+        );
     }
     assert!(connect("carol").await.is_ok());
     // This config change is accepted, as it is in Kafka, because librdkafka's test `0081-admin` requires it.
-    assert_eq!(alter(&admin, "sasl.kerberos.min.time.before.relogin", Some("58000")).await, Ok(()));
+    assert_eq!(alter_broker_config(&admin, "sasl.kerberos.min.time.before.relogin", Some("58000")).await, Ok(()));
 
     // Client certificates are required from now on, including after a restart.
-    assert_eq!(alter(&admin, "listener.name.plaintext.ssl.client.auth", Some("required")).await, Ok(()));
+    assert_eq!(alter_broker_config(&admin, "listener.name.plaintext.ssl.client.auth", Some("required")).await, Ok(()));
     wait_until("clients without a certificate are rejected", async || connect("carol").await.is_err()).await;
     cluster.kill(1).await;
     cluster.start_node(1);
@@ -66,13 +70,13 @@ async fn new_connections_use_dynamic_security_configs() {
 async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
     let cluster = Cluster::start("cordoned", 1);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     let topic = |name: &str| NewTopic { name: name.to_owned(), ..NewTopic::default() };
     admin.create_topic(&topic("t"), false).await.expect("the topic should be created");
     let create_error = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
     let expected_error = Some(Some(ErrorCode::InvalidReplicationFactor));
 
-    assert_eq!(alter(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
+    assert_eq!(alter_broker_config(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
     wait_until("the controller knows that the log directory is cordoned", async || {
         create_error().await == expected_error
     })
@@ -82,8 +86,8 @@ async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
         .await
         .expect("the producer should be created");
     crate::produce(&producer, "t", 0..2).await;
-    assert_eq!(crate::consume(admin.client(), "t", 2).await, [0, 1]);
+    assert_eq!(crate::consume_values(admin.client(), "t", 2).await, [0, 1]);
 
-    assert_eq!(alter(&admin, "cordoned.log.dirs", None).await, Ok(()));
+    assert_eq!(alter_broker_config(&admin, "cordoned.log.dirs", None).await, Ok(()));
     wait_until("topics can be created again", async || create_error().await.is_none()).await;
 }

@@ -2,7 +2,7 @@
 //! redelivered.
 
 use super::nodes::Cluster;
-use crate::{TIMEOUT, produce, setup};
+use crate::{WAIT_TIMEOUT, produce, setup};
 use client::{
     AcknowledgeType, Acks, Admin, Client, ConfigResource, Producer, ProducerOptions, ShareConsumer,
     ShareConsumerOptions,
@@ -20,7 +20,7 @@ pub(super) async fn reset_to_earliest(client: &Client, group: &str) {
     Admin::new(client.clone()).alter_configs(&resource, &changes).await.expect("the group config should be set");
 }
 
-pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
+pub(super) fn new_share_consumer(client: &Client, group: &str) -> ShareConsumer {
     let options = ShareConsumerOptions {
         group: group.to_owned(),
         topics: vec!["t".to_owned()],
@@ -34,7 +34,7 @@ pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
 pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
     let mut received = Vec::new();
     while received.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
@@ -70,13 +70,13 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
     let (mut cluster, client, producer) = setup(Cluster::start_with("shares", 3, 3, &configs), 1).await;
     reset_to_earliest(&client, "workers").await;
     produce(&producer, "t", 0..30).await;
-    let mut first = member(&client, "workers");
+    let mut first = new_share_consumer(&client, "workers");
     let received = consume_shared(&mut first, 30, true).await;
     assert_eq!(received, (0..30).map(|value| (value, 1)).collect::<Vec<_>>());
     first.leave().await.expect("the member should leave the group");
     for node in 1..=3 {
         cluster.kill(node).await;
-        let mut next = member(&client, "workers");
+        let mut next = new_share_consumer(&client, "workers");
         let at = u32::try_from(node).expect("small") * 30;
         produce(&producer, "t", at..at + 3).await;
         // The released records are redelivered once. After that, only new records arrive.
@@ -97,10 +97,10 @@ async fn records_acquired_by_a_leaving_member_are_redelivered_to_another_member(
     let (_cluster, client, producer) = setup(Cluster::start("shares-partition", 3), 1).await;
     reset_to_earliest(&client, "workers").await;
     produce(&producer, "t", 0..20).await;
-    let (mut one, mut other) = (member(&client, "workers"), member(&client, "workers"));
+    let (mut one, mut other) = (new_share_consumer(&client, "workers"), new_share_consumer(&client, "workers"));
     one.set_max_records(5);
     let acquired: usize = loop {
-        let polled = tokio::time::timeout(TIMEOUT, one.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, one.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
@@ -128,12 +128,12 @@ async fn setup_idle_group(name: &str) -> (Cluster, Admin, Producer) {
     ];
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
-    let client = crate::client(&cluster).await;
+    let client = crate::connect_client(&cluster).await;
     reset_to_earliest(&client, "workers").await;
     let options = ProducerOptions { acks: Acks::Leader, linger: Duration::ZERO, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
     produce(&producer, "t", 0..1).await;
-    let mut first = member(&client, "workers");
+    let mut first = new_share_consumer(&client, "workers");
     consume_shared(&mut first, 1, false).await;
     first.leave().await.expect("the member should leave the group");
     (cluster, Admin::new(client), producer)
@@ -155,8 +155,8 @@ async fn deleted_topic_does_not_end_share_fetch_wait_early() {
         topics: ids.map(topic).to_vec(),
         ..ShareFetchRequest::default()
     };
-    let channel = crate::client(&cluster).await.any_channel().await.expect("the connection should open");
-    let waiting = channel.start(&request, 1, TIMEOUT).await.expect("the request should be sent");
+    let channel = crate::connect_client(&cluster).await.any_channel().await.expect("the connection should open");
+    let waiting = channel.start_request(&request, 1, WAIT_TIMEOUT).await.expect("the request should be sent");
     produce(&producer, "t", 1..2).await;
     let frame = waiting.response().await.expect("the request should get a response");
     let response = frame.decode().expect("the ShareFetch response should decode");

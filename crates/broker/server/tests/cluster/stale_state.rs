@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::ErrorCode;
 
-const OFFSETS: &str = "__consumer_offsets";
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Starts three brokers, with node 1 as the only controller and node 3's connections intercepted.
 async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<InterceptingPeers>) {
@@ -27,7 +27,7 @@ async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
     cluster.stop(3).await;
     let peers = start_intercepted(&mut cluster, 3);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     (cluster, admin, peers)
 }
 
@@ -37,7 +37,7 @@ async fn create_topic(admin: &Admin, name: &str, replicas: &[i32]) {
     admin.create_topic(&topic, false).await.expect("the topic should be created");
 }
 
-async fn commit(admin: &Admin, offset: i64) {
+async fn commit_offset(admin: &Admin, offset: i64) {
     let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("t".into(), 0), committed)]);
     admin.commit_group_offsets("g", &offsets).await.expect("the offsets should be committed");
@@ -68,21 +68,21 @@ async fn response_from_removed_replica_does_not_confirm_leadership_of_deposed_co
 async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     let (_cluster, admin, peers) = setup(name, &[]).await;
     create_topic(&admin, "t", &[1]).await;
-    create_topic(&admin, OFFSETS, before).await;
-    commit(&admin, 5).await;
+    create_topic(&admin, OFFSETS_TOPIC, before).await;
+    commit_offset(&admin, 5).await;
     assert_eq!(committed_offset_on(admin.client(), 3, true).await, Ok(5));
 
     peers.set_drop_filter(FetchDropFilter::All);
     // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
     for replicas in [&before[1..], after] {
         let errors = admin
-            .reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))])
+            .reassign(&[(OFFSETS_TOPIC.to_owned(), 0, Some(replicas.to_vec()))])
             .await
             .expect("the request should get a response");
         assert!(errors.is_empty(), "{errors:?}");
     }
     wait_until("node 1 is the coordinator", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
-    commit(&admin, 9).await;
+    commit_offset(&admin, 9).await;
     assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(9));
     // Negative control: a read without `require_stable` is served from node 3's stale state.
     assert_eq!(committed_offset_on(admin.client(), 3, false).await, Ok(5));
@@ -93,8 +93,8 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
 async fn stable_offsets_are_returned_when_a_follower_is_dead() {
     let (mut cluster, admin, _) = setup("stable", &[]).await;
     create_topic(&admin, "t", &[1]).await;
-    create_topic(&admin, OFFSETS, &[1, 2, 3]).await;
-    commit(&admin, 5).await;
+    create_topic(&admin, OFFSETS_TOPIC, &[1, 2, 3]).await;
+    commit_offset(&admin, 5).await;
     cluster.kill(2).await;
     assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(5));
 }
@@ -187,7 +187,7 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
     }
     cluster.kill(3).await;
     for (topic, _) in topics {
-        assert_eq!(crate::consume(admin.client(), topic, 3).await, [3, 4, 5]);
+        assert_eq!(crate::consume_values(admin.client(), topic, 3).await, [3, 4, 5]);
     }
 }
 
@@ -197,7 +197,7 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
 #[tokio::test]
 async fn liveness_probes_do_not_use_controller_security_settings() {
     let (cluster, _, peers) = setup("signs", &[]).await;
-    let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
+    let brokers: Vec<String> = cluster.bootstrap_servers().split(',').map(str::to_owned).collect();
     let client =
         Client::connect(&brokers[2], ClientOptions::default()).await.expect("the client should connect to node 3");
     wait_until("node 3 lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
@@ -218,7 +218,8 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     cluster.stop(4).await;
     let peers = start_intercepted(&mut cluster, 4);
     cluster.wait_ready().await;
-    let address = cluster.bootstrap().rsplit(',').next().expect("the bootstrap list should not be empty").to_owned();
+    let address =
+        cluster.bootstrap_servers().rsplit(',').next().expect("the bootstrap list should not be empty").to_owned();
     let client =
         Client::connect(&address, ClientOptions::default()).await.expect("the client should connect to node 4");
     let active =
@@ -227,7 +228,7 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
     let channel = client.any_channel().await.expect("the connection should open");
-    let pending = channel.start(&request, 7, crate::TIMEOUT).await.expect("the request should be sent");
+    let pending = channel.start_request(&request, 7, crate::WAIT_TIMEOUT).await.expect("the request should be sent");
     let _dropped_request = unanswered.recv().await;
     cluster.kill(active).await;
     let frame = pending.response().await.expect("the request should get a response");
@@ -240,7 +241,7 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
 async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     let mut cluster = Cluster::start_with("told-again", 3, 1, &[]);
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
+    let admin = Admin::new(crate::connect_client(&cluster).await);
     create_topic(&admin, "t", &[2, 3]).await;
     cluster.stop(3).await;
     cluster.replace_disk(3);
@@ -257,7 +258,7 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     // directory), so the third request must be a retry.
     for is_last in [false, false, true] {
         let responder =
-            tokio::time::timeout(crate::TIMEOUT, caught.recv()).await.expect("the request should be retried");
+            tokio::time::timeout(crate::WAIT_TIMEOUT, caught.recv()).await.expect("the request should be retried");
         if !is_last {
             caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
         }

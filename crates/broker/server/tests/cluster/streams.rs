@@ -2,7 +2,7 @@
 //! failures.
 
 use super::nodes::{Cluster, wait_until};
-use crate::{TIMEOUT, client};
+use crate::{WAIT_TIMEOUT, connect_client};
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, Start,
 };
@@ -46,13 +46,13 @@ fn count_words(panic_at: usize) -> impl FnOnce(&StreamsBuilder) {
     }
 }
 
-fn options(cluster: &Cluster, state_dir: &Path) -> StreamsOptions {
+fn streams_options(cluster: &Cluster, state_dir: &Path) -> StreamsOptions {
     StreamsOptions {
         state_dir: state_dir.to_owned(),
         commit_interval: Duration::ZERO,
         // Disable the cache so that every count is emitted and duplicates or gaps are visible.
         cache_entries_max: 0,
-        ..StreamsOptions::with_bootstrap(&cluster.bootstrap())
+        ..StreamsOptions::with_bootstrap(&cluster.bootstrap_servers())
     }
 }
 
@@ -72,7 +72,7 @@ async fn setup_with_configs(name: &str, results: &str, configs: &[(&'static str,
     let configs = [&SINGLE_NODE_CONFIGS[..], &FAST_HEARTBEATS, configs].concat();
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     for topic in ["lines", results] {
         create_topic(&client, topic).await;
     }
@@ -85,7 +85,7 @@ async fn create_topic(client: &Client, topic: &str) {
 }
 
 /// Produces each word `times` times.
-async fn write(client: &Client, times: i32) {
+async fn produce_input_words(client: &Client, times: i32) {
     produce_words(client, "lines", times).await;
 }
 
@@ -111,7 +111,7 @@ async fn wait_for_counts(client: &Client, topic: &str, total: usize) -> BTreeMap
     }
     let mut counts = BTreeMap::<String, Vec<i64>>::new();
     while counts.values().map(Vec::len).sum::<usize>() < total {
-        let polled = tokio::time::timeout(TIMEOUT, consumer.poll())
+        let polled = tokio::time::timeout(WAIT_TIMEOUT, consumer.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
@@ -140,14 +140,14 @@ async fn records_are_processed_exactly_once_across_crashes_and_state_loss() {
 }
 
 async fn crash_and_lose_state(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
     let (cluster, client) = setup("streams-once", "counts-of-words").await;
     let (first, second) = (TempDir::new("streams-state"), TempDir::new("streams-state"));
-    write(&client, 100).await;
+    produce_input_words(&client, 100).await;
     for panic_at in [170, 60] {
         let app =
             App::new("words", count_words(panic_at), options(&cluster, &first)).expect("the topology should be valid");
-        let died = tokio::time::timeout(TIMEOUT, app.run_until(std::future::pending()))
+        let died = tokio::time::timeout(WAIT_TIMEOUT, app.run_until(std::future::pending()))
             .await
             .expect("the poll should not time out");
         assert!(matches!(&died, Err(Error::State(reason)) if reason.contains("panicked")), "{died:?}");
@@ -155,7 +155,7 @@ async fn crash_and_lose_state(group_protocol: GroupProtocol) {
     // The second state directory simulates a machine with no local state.
     for (times, dir) in [(100, &first), (150, &second), (200, &first)] {
         if times > 100 {
-            write(&client, 50).await;
+            produce_input_words(&client, 50).await;
         }
         let app =
             App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("the topology should be valid");
@@ -173,11 +173,11 @@ async fn application_processes_records_before_the_group_assigns_it_tasks() {
 }
 
 async fn run_single_instance(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
     let (cluster, client) = setup_with_delay("streams-alone", "counts-of-words", "3600000").await;
     let dir = TempDir::new("streams-state");
     for times in [10, 20] {
-        write(&client, 10).await;
+        produce_input_words(&client, 10).await;
         let app =
             App::new("words", count_words(usize::MAX), options(&cluster, &dir)).expect("the topology should be valid");
         let mut reported = BTreeMap::new();
@@ -196,7 +196,7 @@ async fn records_are_processed_exactly_once_when_a_second_instance_joins() {
 }
 
 async fn join_second_instance(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
     let (cluster, client) = setup_with_delay("streams-joined", "counts-of-words", "2000").await;
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let start =
@@ -206,12 +206,12 @@ async fn join_second_instance(group_protocol: GroupProtocol) {
     let second_ends = async { stops.await.expect("the test should send the stop signal") };
     let (started_tx, started_rx) = tokio::sync::oneshot::channel::<()>();
     let story = async {
-        write(&client, 10).await;
+        produce_input_words(&client, 10).await;
         wait_for_counts(&client, "counts-of-words", WORDS.len() * 10).await;
         started_tx.send(()).expect("the second instance should be waiting to start");
         let mut reported = BTreeMap::new();
         for times in 2..=20 {
-            write(&client, 10).await;
+            produce_input_words(&client, 10).await;
             reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times * 10).await;
         }
         assert_eq!(reported, expected_counts(200));
@@ -229,9 +229,9 @@ async fn join_second_instance(group_protocol: GroupProtocol) {
 async fn word_count_example_from_the_guide_counts_each_word() {
     let (cluster, client) = setup("streams-book", "words").await;
     let dir = TempDir::new("streams-state");
-    write(&client, 1).await;
+    produce_input_words(&client, 1).await;
     let options =
-        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
+        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap_servers()) };
     let app = App::new("word-count", word_count::word_count, options).expect("the topology should be valid");
     let mut reported = BTreeMap::new();
     let all = async { reported = wait_for_counts(&client, "words", WORDS.len()).await };
@@ -257,14 +257,14 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
     producer.send("lines", &no_text).await.expect("the record should be buffered");
     producer.flush().await.expect("the flush should succeed");
     let options =
-        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
+        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap_servers()) };
     let app = App::new("word-count", word_count::word_count, options).expect("the topology should be valid");
     let handle = app.handle();
     let query = async {
-        write(&client, 1).await;
+        produce_input_words(&client, 1).await;
         wait_until("each word is counted", async || has_counted(&handle, 1)).await;
         handle.pause();
-        write(&client, 2).await;
+        produce_input_words(&client, 2).await;
         assert!(has_counted(&handle, 1), "the application kept processing while paused");
         handle.resume();
         wait_until("processing resumes", async || has_counted(&handle, 3)).await;
@@ -281,7 +281,7 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
     let mut seen = Vec::new();
     while seen.is_empty() {
-        for records in tokio::time::timeout(TIMEOUT, dead.poll())
+        for records in tokio::time::timeout(WAIT_TIMEOUT, dead.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed")
@@ -304,20 +304,20 @@ async fn standby_instance_takes_over_tasks() {
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let apps = dirs.each_ref().map(|dir| {
         let session_timeout = Duration::from_secs(6);
-        let options = StreamsOptions { standby_replicas: 1, session_timeout, ..options(&cluster, dir) };
+        let options = StreamsOptions { standby_replicas: 1, session_timeout, ..streams_options(&cluster, dir) };
         App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     });
     let [first, second] = apps.each_ref().map(App::handle);
     let [one, other] = apps;
     let (stop_first, first_stops) = tokio::sync::oneshot::channel::<()>();
     let story = async {
-        write(&client, 10).await;
+        produce_input_words(&client, 10).await;
         let all = (WORDS.len() * 10) as u64;
         wait_until("all changes are replicated", async || first.restored_records() + second.restored_records() >= all)
             .await;
         stop_first.send(()).expect("the instance should be running");
         wait_until("the second instance has all tasks", async || has_counted(&second, 10)).await;
-        write(&client, 10).await;
+        produce_input_words(&client, 10).await;
         wait_until("processing resumes", async || has_counted(&second, 20)).await;
     };
     let first_ends = async { first_stops.await.expect("the test should send the stop signal") };
@@ -347,8 +347,8 @@ async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_resta
     producer.flush().await.expect("the flush should succeed");
     let dir = TempDir::new("streams-state");
     for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
-        write(&client, 1).await;
-        let options = StreamsOptions { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &dir) };
+        produce_input_words(&client, 1).await;
+        let options = StreamsOptions { threads: 2, memory_bytes_max: 1024 * 1024, ..streams_options(&cluster, &dir) };
         let app = App::new("lengths", look_up_lengths, options).expect("the topology should be valid");
         let handle = app.handle();
         let story = async {
@@ -368,11 +368,13 @@ async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_resta
 async fn panic_in_one_thread_stops_the_application() {
     let (cluster, client) = setup("streams-panic", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
-    write(&client, 1).await;
-    let app = App::new("words", count_words(0), StreamsOptions { threads: 2, ..options(&cluster, &dir) });
-    let died =
-        tokio::time::timeout(TIMEOUT, app.expect("the topology should be valid").run_until(std::future::pending()))
-            .await;
+    produce_input_words(&client, 1).await;
+    let app = App::new("words", count_words(0), StreamsOptions { threads: 2, ..streams_options(&cluster, &dir) });
+    let died = tokio::time::timeout(
+        WAIT_TIMEOUT,
+        app.expect("the topology should be valid").run_until(std::future::pending()),
+    )
+    .await;
     assert!(matches!(&died, Ok(Err(Error::State(reason))) if reason.contains("panicked")), "{died:?}");
 }
 
@@ -387,16 +389,16 @@ async fn has_assigned_members(client: &Client, kind: &str, members: usize) -> bo
 async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let start = |group_protocol, dir| {
-        let options = StreamsOptions { group_protocol, ..options(cluster, dir) };
+        let options = StreamsOptions { group_protocol, ..streams_options(cluster, dir) };
         App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     };
     let work = async |members: usize| {
-        write(client, 5).await;
+        produce_input_words(client, 5).await;
         wait_until("the tasks are distributed across the instances", async || {
             has_assigned_members(client, kind, members).await
         })
         .await;
-        write(client, 5).await;
+        produce_input_words(client, 5).await;
         let times = before + 10 * members;
         assert_eq!(
             wait_for_counts(client, "counts-of-words", WORDS.len() * times).await,
@@ -423,7 +425,7 @@ async fn auto_protocol_falls_back_to_classic_when_broker_disables_streams_groups
     let (cluster, client) = setup_with_configs("streams-none", "counts-of-words", &configs).await;
     let dir = TempDir::new("streams-state");
     let start = |group_protocol| {
-        let options = StreamsOptions { group_protocol, ..options(&cluster, &dir) };
+        let options = StreamsOptions { group_protocol, ..streams_options(&cluster, &dir) };
         App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     };
     let error = start(GroupProtocol::Streams)
@@ -439,8 +441,8 @@ async fn auto_protocol_falls_back_to_classic_when_broker_disables_streams_groups
 async fn crashed_application_restarts_with_a_different_topology() {
     let (cluster, client) = setup("streams-changed", "words").await;
     let dir = TempDir::new("streams-state");
-    let options = StreamsOptions { group_protocol: GroupProtocol::Streams, ..options(&cluster, &dir) };
-    write(&client, 1).await;
+    let options = StreamsOptions { group_protocol: GroupProtocol::Streams, ..streams_options(&cluster, &dir) };
+    produce_input_words(&client, 1).await;
     let dies = |builder: &StreamsBuilder| {
         builder.stream::<String, String>("lines").for_each(|_, _| panic!("intentional panic"))
     };
@@ -459,7 +461,7 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
         let words = builder.stream_matching::<String, String>("page-[0-9]+");
         words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
     };
-    let options = StreamsOptions { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &dir) };
+    let options = StreamsOptions { metadata_max_age: Duration::from_millis(50), ..streams_options(&cluster, &dir) };
     let add = async |topic: &str, before: usize| {
         create_topic(&client, topic).await;
         produce_words(&client, topic, 4).await;
@@ -470,7 +472,7 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
         );
     };
     let story = async {
-        write(&client, 1).await;
+        produce_input_words(&client, 1).await;
         add("page-1", 0).await;
         add("page-2", 4).await;
         Admin::new(client.clone()).delete_topic("page-1").await.expect("the topic should be deleted");
@@ -495,10 +497,10 @@ async fn windows_use_the_timestamp_extractor() {
         let counts = words.windowed_by(TimeWindows::of_size(Duration::from_millis(5))).count("counts").to_stream();
         counts.select_key(|window, _| window.map(|window| window.start.0.to_string())).to("words");
     };
-    write(&client, 2).await;
+    produce_input_words(&client, 2).await;
     let expected = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
     let all = async { assert_eq!(wait_for_counts(&client, "words", 6).await, expected) };
-    let app = App::new("words", define, options(&cluster, &dir)).expect("the topology should be valid");
+    let app = App::new("words", define, streams_options(&cluster, &dir)).expect("the topology should be valid");
     let handle = app.handle();
     app.run_until(all).await.expect("the application should stop cleanly");
     assert_eq!(handle.metrics().dropped, 4);
@@ -517,10 +519,10 @@ async fn tables_join_on_a_foreign_key() {
         let joined = words.join_foreign_key(&by_initial, |word, _| word[..1].to_owned(), |one, other| one + other);
         joined.to_stream().filter(|_, sum| sum.is_some()).to("sums");
     };
-    write(&client, 1).await;
+    produce_input_words(&client, 1).await;
     let expected: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
     let all = async { assert_eq!(wait_for_counts(&client, "sums", WORDS.len()).await, expected) };
-    let app = App::new("words", define, options(&cluster, &dir)).expect("the topology should be valid");
+    let app = App::new("words", define, streams_options(&cluster, &dir)).expect("the topology should be valid");
     app.run_until(all).await.expect("the application should stop cleanly");
 }
 
@@ -528,13 +530,13 @@ async fn tables_join_on_a_foreign_key() {
 async fn store_can_be_queried_from_any_instance() {
     let (cluster, client) = setup("streams-questions", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
-    let options = StreamsOptions { serve_remote_queries: true, ..options(&cluster, &dir) };
+    let options = StreamsOptions { serve_remote_queries: true, ..streams_options(&cluster, &dir) };
     let [first, second] = [(); 2]
         .map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("the topology should be valid"));
     let handles = [first.handle(), second.handle()];
     let (stop, stops) = tokio::sync::oneshot::channel::<()>();
     let story = async {
-        write(&client, 3).await;
+        produce_input_words(&client, 3).await;
         let is_local = |handle: &Handle, word: &str| handle.get::<String, i64>("counts", &word.to_owned()).is_ok();
         let has_some = |handle: &Handle| WORDS.iter().any(|word| is_local(handle, word));
         wait_until("each instance has some of the words", async || handles.iter().all(has_some)).await;
@@ -588,7 +590,7 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
     }
     producer.flush().await.expect("the flush should succeed");
     let dir = TempDir::new("streams-state");
-    let options = StreamsOptions { failed: ErrorPolicy::DeadLetter(None), ..options(&cluster, &dir) };
+    let options = StreamsOptions { failed: ErrorPolicy::DeadLetter(None), ..streams_options(&cluster, &dir) };
     let app = App::new("words", define, options).expect("the topology should be valid");
     let mut reported = BTreeMap::new();
     app.run_until(async { reported = wait_for_counts(&client, "counts-of-words", 6).await })
@@ -599,7 +601,7 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
     let (mut dead, mut total_lengths) = (Consumer::new(client, options), Vec::new());
     dead.assign("words-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
     while total_lengths.len() < 2 {
-        for records in tokio::time::timeout(TIMEOUT, dead.poll())
+        for records in tokio::time::timeout(WAIT_TIMEOUT, dead.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed")
@@ -620,15 +622,15 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
 async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
     let (cluster, client) = setup("streams-purge", "counts-of-words").await;
     let state = TempDir::new("streams-state");
-    let options = StreamsOptions { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
+    let options = StreamsOptions { purge_interval: Duration::ZERO, ..streams_options(&cluster, &state) };
     let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("the topology should be valid");
-    write(&client, 1).await;
+    produce_input_words(&client, 1).await;
     let abort_and_purge = async {
         wait_for_counts(&client, "counts-of-words", WORDS.len()).await;
         let topics = client.refresh_all().await.expect("the topics should be listed");
         let topic =
             topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic should exist");
-        let producer = super::transactions::producer(&client).await;
+        let producer = super::transactions::transactional_producer(&client).await;
         // Each aborted transaction wakes the application, which then purges the repartition topic.
         for _ in 0..20 {
             producer.begin_transaction().expect("no transaction should be open");
@@ -646,7 +648,7 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
         wait_until("the topic is purged", async || start().await > 0).await;
     };
     app().run_until(abort_and_purge).await.expect("the application should stop cleanly");
-    write(&client, 1).await;
+    produce_input_words(&client, 1).await;
     let mut counted = BTreeMap::new();
     let count = async { counted = wait_for_counts(&client, "counts-of-words", 2 * WORDS.len()).await };
     app().run_until(count).await.expect("the application should resume from its committed offsets");
@@ -657,14 +659,14 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
 async fn internal_topics_inherit_the_replication_factor_of_the_source() {
     let cluster = Cluster::start_with("streams-replicas", 3, 3, &FAST_HEARTBEATS);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     for topic in ["lines", "counts-of-words"] {
         crate::create_topic(&client, topic, PARTITIONS).await;
     }
-    write(&client, 1).await;
+    produce_input_words(&client, 1).await;
     let state = TempDir::new("streams-state");
-    let app =
-        App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("the topology should be valid");
+    let app = App::new("words", count_words(usize::MAX), streams_options(&cluster, &state))
+        .expect("the topology should be valid");
     app.run_until(async { drop(wait_for_counts(&client, "counts-of-words", WORDS.len()).await) })
         .await
         .expect("the application should stop cleanly");

@@ -1,7 +1,7 @@
 //! Topics whose older records exist only in tiered storage. This must be transparent to consumers.
 
 use super::nodes::{Cluster, wait_until};
-use crate::{TIMEOUT, client, consume, read};
+use crate::{WAIT_TIMEOUT, connect_client, consume_values, read_partition_values};
 use client::{
     Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
 };
@@ -17,15 +17,15 @@ use test_util::TempDir;
 
 /// Special ListOffsets timestamps.
 const EARLIEST_TIMESTAMP: i64 = -2;
-const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// Record value size: 1 KB, in segments of 1 MiB.
-const VALUE: usize = 1_000;
+const VALUE_BYTES: usize = 1_000;
 /// The first record timestamp, recent enough that retention never deletes the records.
 const FIRST_TIMESTAMP_MS: i64 = 1_900_000_000_000;
 
 /// Returns node configs for tiered storage with very short task intervals.
-fn configs(store: &Path) -> Vec<(&'static str, &'static str)> {
+fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'static str)> {
     let store: &'static str = Box::leak(store.display().to_string().into_boxed_str());
     vec![
         ("remote.log.storage.system.enable", "true"),
@@ -61,7 +61,7 @@ async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
     let producer =
         Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for value in values {
-        let text = format!("{value:0>VALUE$}");
+        let text = format!("{value:0>VALUE_BYTES$}");
         let timestamp_ms = FIRST_TIMESTAMP_MS + i64::from(value);
         let record = ProducerRecord {
             partition: Some(0),
@@ -71,13 +71,13 @@ async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
         };
         producer.send("t", &record).await.expect("the record should be buffered");
     }
-    tokio::time::timeout(TIMEOUT, producer.flush())
+    tokio::time::timeout(WAIT_TIMEOUT, producer.flush())
         .await
         .expect("the flush should not time out")
         .expect("all records should be acknowledged");
 }
 
-async fn offset(client: &Client, timestamp: i64) -> i64 {
+async fn offset_for_timestamp(client: &Client, timestamp: i64) -> i64 {
     let found = client.list_offset("t", 0, timestamp, Isolation::ReadUncommitted).await;
     found.expect("ListOffsets should succeed").0
 }
@@ -91,20 +91,26 @@ fn list_objects(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn locally_deleted_records_are_read_from_tiered_storage() {
     let store = TempDir::new("tiers");
-    let mut cluster = Cluster::start_with("tiered", 1, 1, &configs(&store));
+    let mut cluster = Cluster::start_with("tiered", 1, 1, &tiered_storage_configs(&store));
     cluster.wait_ready().await;
-    let first = client(&cluster).await;
+    let first = connect_client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..6_000).await;
-    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&first, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
+    })
+    .await;
     assert!(cluster.log_bytes(1, "t-0") < 3 << 20);
-    assert_eq!(offset(&first, EARLIEST_TIMESTAMP).await, 0);
-    assert!(offset(&first, LATEST_TIERED).await >= offset(&first, EARLIEST_LOCAL).await - 1);
+    assert_eq!(offset_for_timestamp(&first, EARLIEST_TIMESTAMP).await, 0);
+    assert!(
+        offset_for_timestamp(&first, LATEST_TIERED_TIMESTAMP).await
+            >= offset_for_timestamp(&first, EARLIEST_LOCAL_TIMESTAMP).await - 1
+    );
     let all: Vec<u32> = (0..6_000).collect();
-    assert!(consume(&first, "t", 6_000).await == all);
-    assert!(read(&first, Isolation::ReadCommitted, "t", 0, 6_000).await == all);
+    assert!(consume_values(&first, "t", 6_000).await == all);
+    assert!(read_partition_values(&first, Isolation::ReadCommitted, "t", 0, 6_000).await == all);
     for at in [0, 1_234, 5_999] {
-        assert_eq!(offset(&first, FIRST_TIMESTAMP_MS + at).await, at);
+        assert_eq!(offset_for_timestamp(&first, FIRST_TIMESTAMP_MS + at).await, at);
     }
     // Delete up to the middle of a segment that exists only in tiered storage. In this situation Kafka 4.4 reports an
     // offset that it cannot serve.
@@ -114,9 +120,9 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
-    let second = client(&cluster).await;
-    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 1_500);
-    assert!(consume(&second, "t", 4_500).await == all[1_500..]);
+    let second = connect_client(&cluster).await;
+    assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 1_500);
+    assert!(consume_values(&second, "t", 4_500).await == all[1_500..]);
     Admin::new(second.clone()).delete_topic("t").await.expect("the topic should be deleted");
     wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
 }
@@ -124,13 +130,17 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
 #[tokio::test]
 async fn a_topic_with_page_cache_durability_is_tiered() {
     let store = TempDir::new("tiers-pagecache");
-    let configs = [configs(&store), vec![("log.flush.offset.checkpoint.interval.ms", "3600000")]].concat();
+    let configs =
+        [tiered_storage_configs(&store), vec![("log.flush.offset.checkpoint.interval.ms", "3600000")]].concat();
     let cluster = Cluster::start_with("tiered-pagecache", 1, 1, &configs);
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[("durability", "pagecache")]).await;
     produce_range(&client, 0..4_000).await;
-    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 2_000).await;
-    assert!(consume(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 2_000
+    })
+    .await;
+    assert!(consume_values(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
 /// Regression test: when the metadata of remote segments was missing, the log start offset advanced past all of their
@@ -138,18 +148,24 @@ async fn a_topic_with_page_cache_durability_is_tiered() {
 #[tokio::test]
 async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     let store = TempDir::new("tiers-missing");
-    let mut cluster = Cluster::start_with("tiered-missing", 1, 1, &configs(&store));
-    let first = client(&cluster).await;
+    let mut cluster = Cluster::start_with("tiered-missing", 1, 1, &tiered_storage_configs(&store));
+    let first = connect_client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..4_000).await;
-    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 2_000).await;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&first, EARLIEST_LOCAL_TIMESTAMP).await > 2_000
+    })
+    .await;
     cluster.stop(1).await;
     (0..3).for_each(|partition| cluster.remove_partition_dir(1, &format!("__remote_log_metadata-{partition}")));
     cluster.start_node(1);
-    let second = client(&cluster).await;
+    let second = connect_client(&cluster).await;
     produce_range(&second, 4_000..7_000).await;
-    wait_until("new segments are uploaded", async || offset(&second, EARLIEST_LOCAL).await > 5_000).await;
-    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
+    wait_until("new segments are uploaded", async || {
+        offset_for_timestamp(&second, EARLIEST_LOCAL_TIMESTAMP).await > 5_000
+    })
+    .await;
+    assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 0);
 }
 
 /// A partition that loses its local log continues at the offset after its last remote segment (R46). Apache Kafka 4.4
@@ -157,20 +173,25 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
 #[tokio::test]
 async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment() {
     let store = TempDir::new("tiers-lost");
-    let mut cluster = Cluster::start_with("tiered-lost", 1, 1, &configs(&store));
+    let mut cluster = Cluster::start_with("tiered-lost", 1, 1, &tiered_storage_configs(&store));
     cluster.wait_ready().await;
-    let first = client(&cluster).await;
+    let first = connect_client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..3_000).await;
-    wait_until("two segments are uploaded", async || offset(&first, LATEST_TIERED).await > 2_000).await;
-    let copied = u32::try_from(offset(&first, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
+    wait_until("two segments are uploaded", async || {
+        offset_for_timestamp(&first, LATEST_TIERED_TIMESTAMP).await > 2_000
+    })
+    .await;
+    let copied = u32::try_from(offset_for_timestamp(&first, LATEST_TIERED_TIMESTAMP).await)
+        .expect("the offset should fit in a u32")
+        + 1;
     cluster.stop(1).await;
     cluster.remove_partition_dir(1, "t-0");
     cluster.start_node(1);
     cluster.wait_ready().await;
-    let second = client(&cluster).await;
+    let second = connect_client(&cluster).await;
     produce_range(&second, copied..4_000).await;
-    assert!(consume(&second, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
+    assert!(consume_values(&second, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
 /// A new replica fetches only the records in the leader's local log. Once it becomes the leader, it serves older
@@ -178,46 +199,52 @@ async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment
 #[tokio::test]
 async fn new_replica_starts_after_the_tiered_offsets() {
     let store = TempDir::new("tiers-replica");
-    let mut configs = configs(&store);
+    let mut configs = tiered_storage_configs(&store);
     configs.retain(|(name, _)| !name.ends_with("replication.factor"));
     let mut cluster = Cluster::start_with("tiered-replica", 3, 3, &configs);
     cluster.wait_ready().await;
-    let first = client(&cluster).await;
+    let first = connect_client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..6_000).await;
-    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&first, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
+    })
+    .await;
     let moved = Admin::new(first.clone()).reassign(&[("t".to_owned(), 0, Some(vec![1, 3]))]).await;
     assert!(moved.expect("the controller should respond").is_empty());
     cluster.wait_in_sync("t", 2).await;
     assert!(cluster.log_bytes(3, "t-0") < 3 << 20, "older records should be in remote storage only");
     produce_range(&first, 6_000..6_100).await;
     cluster.kill(1).await;
-    let second = client(&cluster).await;
+    let second = connect_client(&cluster).await;
     let all: Vec<u32> = (0..6_100).collect();
-    assert!(consume(&second, "t", 6_100).await == all);
-    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
+    assert!(consume_values(&second, "t", 6_100).await == all);
+    assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 0);
     // The new leader continues uploading.
     produce_range(&second, 6_100..9_000).await;
-    wait_until("the new leader uploads segments", async || offset(&second, LATEST_TIERED).await > 7_000).await;
+    wait_until("the new leader uploads segments", async || {
+        offset_for_timestamp(&second, LATEST_TIERED_TIMESTAMP).await > 7_000
+    })
+    .await;
 }
 
 /// The abort marker is two segments after the transaction's first records.
 #[tokio::test]
 async fn read_committed_skips_aborted_records_in_tiered_storage() {
     let store = TempDir::new("tiers-aborted");
-    let mut configs = configs(&store);
+    let mut configs = tiered_storage_configs(&store);
     configs.extend([("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")]);
     let cluster = Cluster::start_with("tiered-aborted", 1, 1, &configs);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..100).await;
-    let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: TIMEOUT });
+    let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: WAIT_TIMEOUT });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
     producer.begin_transaction().expect("the transaction should begin");
     for value in 900_000..902_500 {
-        let text = format!("{value:0>VALUE$}");
+        let text = format!("{value:0>VALUE_BYTES$}");
         let record = ProducerRecord {
             partition: Some(0),
             value: Some(text.as_bytes()),
@@ -229,21 +256,27 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
     producer.flush().await.expect("the flush should succeed");
     producer.abort().await.expect("the transaction should abort");
     produce_range(&client, 100..4_000).await;
-    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
-    let committed = read(&client, Isolation::ReadCommitted, "t", 0, 4_000).await;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
+    })
+    .await;
+    let committed = read_partition_values(&client, Isolation::ReadCommitted, "t", 0, 4_000).await;
     assert!(committed == (0..4_000).collect::<Vec<u32>>());
-    assert_eq!(read(&client, Isolation::ReadUncommitted, "t", 0, 6_500).await.len(), 6_500);
+    assert_eq!(read_partition_values(&client, Isolation::ReadUncommitted, "t", 0, 6_500).await.len(), 6_500);
 }
 
 #[tokio::test]
 async fn remote_segments_are_deleted_by_size_retention_or_when_tiering_is_disabled() {
     let store = TempDir::new("tiers-retention");
-    let cluster = Cluster::start_with("tiered-retention", 1, 1, &configs(&store));
+    let cluster = Cluster::start_with("tiered-retention", 1, 1, &tiered_storage_configs(&store));
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..6_000).await;
-    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
+    })
+    .await;
     let set = async |changes: &[(&str, &str)]| {
         let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
         let topic = ConfigResource::Topic("t".to_owned());
@@ -251,14 +284,21 @@ async fn remote_segments_are_deleted_by_size_retention_or_when_tiering_is_disabl
     };
     // `retention.bytes` limits the combined size of local and remote data. This value keeps some of each.
     set(&[("retention.bytes", "3500000")]).await;
-    wait_until("the log start offset has advanced", async || offset(&client, EARLIEST_TIMESTAMP).await >= 2_048).await;
+    wait_until("the log start offset has advanced", async || {
+        offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await >= 2_048
+    })
+    .await;
     wait_until("three segments are left", async || list_objects(&store).len() <= 9).await;
-    let start = u32::try_from(offset(&client, EARLIEST_TIMESTAMP).await).expect("the offset should fit in a u32");
-    let left = consume(&client, "t", 6_000 - start as usize).await;
+    let start =
+        u32::try_from(offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await).expect("the offset should fit in a u32");
+    let left = consume_values(&client, "t", 6_000 - start as usize).await;
     assert!(left == (start..6_000).collect::<Vec<u32>>());
     set(&[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]).await;
     wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
-    assert_eq!(offset(&client, EARLIEST_TIMESTAMP).await, offset(&client, EARLIEST_LOCAL).await);
+    assert_eq!(
+        offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await,
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await
+    );
 }
 
 #[tokio::test]
@@ -274,22 +314,27 @@ async fn deleted_topic_is_restored_with_three_replicas() {
 /// Deletes and restores a topic whose records span two leader epochs. The first leader is killed during the restore.
 async fn delete_and_restore_topic(nodes: i32) {
     let store = TempDir::new("tiers-undelete");
-    let mut configs = configs(&store);
+    let mut configs = tiered_storage_configs(&store);
     configs
         .retain(|(name, _)| *name != DELETED_RETENTION_CONFIG && (nodes == 1 || !name.ends_with("replication.factor")));
     let mut cluster = Cluster::start_with(&format!("tiered-undelete-{nodes}"), nodes, nodes, &configs);
     cluster.wait_ready().await;
-    let first = client(&cluster).await;
+    let first = connect_client(&cluster).await;
     let replicas = BTreeMap::from([(0, (1..=nodes).collect::<Vec<i32>>())]);
     create_tiered_topic(&first, replicas.clone(), &[]).await;
     produce_range(&first, 0..2_000).await;
     cluster.stop(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
-    let second = client(&cluster).await;
+    let second = connect_client(&cluster).await;
     produce_range(&second, 2_000..6_000).await;
-    wait_until("old segments are deleted locally", async || offset(&second, EARLIEST_LOCAL).await > 4_000).await;
-    let copied = u32::try_from(offset(&second, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
+    wait_until("old segments are deleted locally", async || {
+        offset_for_timestamp(&second, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
+    })
+    .await;
+    let copied = u32::try_from(offset_for_timestamp(&second, LATEST_TIERED_TIMESTAMP).await)
+        .expect("the offset should fit in a u32")
+        + 1;
     let admin = Admin::new(second.clone());
     let old = admin.describe_topic("t").await.expect("the topic should exist").id;
     let object_count = list_objects(&store).len();
@@ -298,12 +343,17 @@ async fn delete_and_restore_topic(nodes: i32) {
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
-    let third = client(&cluster).await;
-    wait_until("the records are restored", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
+    let third = connect_client(&cluster).await;
+    wait_until("the records are restored", async || {
+        offset_for_timestamp(&third, LATEST_TIERED_TIMESTAMP).await >= i64::from(copied) - 1
+    })
+    .await;
     // The leader may have uploaded another segment before the deletion.
-    let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
+    let copied = u32::try_from(offset_for_timestamp(&third, LATEST_TIERED_TIMESTAMP).await)
+        .expect("the offset should fit in a u32")
+        + 1;
     produce_range(&third, copied..7_000).await;
-    assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
+    assert!(consume_values(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
     cluster.wait_in_sync("t", nodes.unsigned_abs() as usize).await;
     assert!(list_objects(&store).len() >= object_count, "no remote object should have been deleted");
     let admin = Admin::new(third.clone());
@@ -339,7 +389,7 @@ impl DiskWrapper for BlockingMkdirDisk {
 #[tokio::test]
 async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let store = TempDir::new("tiers-early");
-    let mut configs = configs(&store);
+    let mut configs = tiered_storage_configs(&store);
     configs.retain(|(name, _)| *name != DELETED_RETENTION_CONFIG);
     let mut cluster = Cluster::start_with("tiered-early", 1, 1, &configs);
     cluster.wait_ready().await;
@@ -350,10 +400,13 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
         Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), blocked_dir: "t-512", release: Mutex::new(release) }),
     );
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..2_000).await;
-    wait_until("a segment is deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    wait_until("a segment is deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
+    })
+    .await;
     let admin = Admin::new(client.clone());
     let origin = format!("{}@9", admin.describe_topic("t").await.expect("the topic should exist").id);
     admin.delete_topic("t").await.expect("the topic should be deleted");
@@ -370,9 +423,10 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
         drop(guard);
     };
     tokio::join!(create_tiered_topic(&client, replicas, &origin), restore);
-    let copied = u32::try_from(offset(&client, EARLIEST_LOCAL).await).expect("the offset should fit in a u32");
+    let copied = u32::try_from(offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await)
+        .expect("the offset should fit in a u32");
     assert!(copied > 0);
-    assert!(consume(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
+    assert!(consume_values(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
 }
 
 /// Returns the number of record bytes that one Fetch at this offset returns.
@@ -394,22 +448,25 @@ async fn fetched_bytes(client: &Client, offset: i64) -> usize {
 /// Tests the remote fetch quota (KIP-956).
 #[tokio::test]
 async fn remote_fetch_quota_does_not_throttle_local_reads() {
-    const LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
+    const FETCH_RATE_LIMIT_CONFIG: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let store = TempDir::new("tiers-limit");
-    let configs = [configs(&store), vec![(LIMIT, "1")]].concat();
+    let configs = [tiered_storage_configs(&store), vec![(FETCH_RATE_LIMIT_CONFIG, "1")]].concat();
     let cluster = Cluster::start_with("tiered-limit", 1, 1, &configs);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..3_000).await;
-    wait_until("a segment is deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    wait_until("a segment is deleted locally", async || {
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
+    })
+    .await;
     wait_until("a read has used up a day of the remote fetch quota", async || fetched_bytes(&client, 0).await == 0)
         .await;
     assert!(fetched_bytes(&client, 2_999).await > 0);
-    let lifted = BTreeMap::from([(LIMIT.to_owned(), Some("1000000000".to_owned()))]);
+    let lifted = BTreeMap::from([(FETCH_RATE_LIMIT_CONFIG.to_owned(), Some("1000000000".to_owned()))]);
     Admin::new(client.clone())
         .alter_configs(&ConfigResource::Broker(None), &lifted)
         .await
         .expect("the config should be changed");
-    assert!(consume(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
+    assert!(consume_values(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
 }

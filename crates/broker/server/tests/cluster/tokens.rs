@@ -1,7 +1,7 @@
 //! Delegation tokens in a cluster. A token created on one node is valid on all, and grants only its owner's
 //! permissions.
 
-use super::authentication::{client_options, scram_login, security};
+use super::authentication::{client_options, client_security, scram_login};
 use super::nodes::{Cluster, wait_until};
 use auth::{Credentials, Secret};
 use authorizer::{Operation, ResourceType};
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
+const NODE_AND_ALICE_JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
                      password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";
 const JAAS_CONFIG: &str = "PlainLoginModule required username=\"node\" password=\"node-secret\" \
                          user_node=\"node-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\";";
@@ -30,12 +30,12 @@ const SASL_CONFIGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
-    ("sasl.jaas.config", USERS),
+    ("sasl.jaas.config", NODE_AND_ALICE_JAAS_CONFIG),
     ("delegation.token.secret.key", "key"),
     ("connection.failed.authentication.delay.ms", "0"),
 ];
 
-async fn create(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
+async fn create_token(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
     let channel = client.channel(PoolId::SHARED, node).await.expect("the connection should open");
     let request =
         CreateDelegationTokenRequest { owner_principal_name: None, ..CreateDelegationTokenRequest::default() };
@@ -69,14 +69,14 @@ fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecur
 async fn delegation_token_authenticates_on_every_node_until_it_expires() {
     let cluster = Cluster::start_with("tokens", 3, 3, SASL_CONFIGS);
     cluster.wait_ready().await;
-    let bootstrap = cluster.bootstrap();
-    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let bootstrap = cluster.bootstrap_servers();
+    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&bootstrap, alice).await.expect("alice should authenticate");
     // Create a token through each node. The two nodes that are not the active controller must forward the request with
     // alice's principal.
     let mut tokens = Vec::new();
     for node in 1..=3 {
-        let token = create(&alice, node).await;
+        let token = create_token(&alice, node).await;
         assert_eq!((token.error_code, &*token.principal_name), (0, "alice"));
         tokens.push((token.token_id.to_string(), STANDARD.encode(&token.hmac), token.hmac.to_vec()));
     }
@@ -91,7 +91,7 @@ async fn delegation_token_authenticates_on_every_node_until_it_expires() {
     let client = client.expect("the token is accepted");
     for node in 1..=3 {
         wait_until("every node accepts the token", async || client.channel(PoolId::SHARED, node).await.is_ok()).await;
-        assert_eq!(create(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
+        assert_eq!(create_token(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
     }
     for (id, secret) in [(&**id, "guess"), ("unknown", &**secret), (&*tokens[1].0, &**secret)] {
         let bad_login =
@@ -99,7 +99,7 @@ async fn delegation_token_authenticates_on_every_node_until_it_expires() {
         assert!(bad_login.is_err(), "{id} with {secret}");
     }
     // The token is not valid as an ordinary user name and password.
-    let as_user = client_options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
+    let as_user = client_options(client_security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
     let channel = alice.channel(PoolId::SHARED, 2).await.expect("the connection should open");
@@ -124,14 +124,15 @@ async fn delegation_token_authenticates_on_every_node_until_it_expires() {
 async fn token_authenticated_session_expires_with_the_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
-    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let alice = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
+    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = Client::connect(&cluster.bootstrap_servers(), alice).await.expect("alice should authenticate");
     let channel = alice.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let short = CreateDelegationTokenRequest { max_lifetime_ms: 3_600_000, ..CreateDelegationTokenRequest::default() };
     let frame = alice.send(&channel, &short).await.expect("the request should get a response");
     let token = frame.decode().expect("the response should decode").into_owned();
-    let channel =
-        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open");
+    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+        .await
+        .expect("the connection should open");
     let (user, password) = (token.token_id.to_string(), Secret::new(STANDARD.encode(&token.hmac)));
     let lifetime_ms = scram_login(&channel, &Credentials::Password { user, password, is_token: true }).await;
     let lifetime_ms = lifetime_ms.expect("the token should be accepted");
@@ -141,7 +142,7 @@ async fn token_authenticated_session_expires_with_the_token() {
 /// Alice's ACLs on other users' tokens, as `(type, name, operation)`. A `!` before the operation means deny.
 type TokenAcls<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
-async fn grant(admin: &Client, acls: TokenAcls<'_>) {
+async fn replace_token_acls(admin: &Client, acls: TokenAcls<'_>) {
     let channel = admin.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let all = DeleteAclsFilter {
         resource_type_filter: 1,
@@ -191,7 +192,7 @@ async fn create_token_for(client: &Client, owner: &'static str) -> (ErrorCode, S
 }
 
 /// Returns the distinct owners of the tokens that a client can describe.
-async fn owners(client: &Client, owner_filter: Option<&'static str>) -> String {
+async fn visible_token_owners(client: &Client, owner_filter: Option<&'static str>) -> String {
     let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let owner = |name: &'static str| DescribeDelegationTokenOwner {
         principal_type: "User".into(),
@@ -226,8 +227,10 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
     let cluster = Cluster::start_with("token-rights", 1, 1, &configs.concat());
     cluster.wait_ready().await;
     let connect = async |user: &str| {
-        let security = security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
-        Client::connect(&cluster.bootstrap(), client_options(security)).await.expect("the user should authenticate")
+        let security = client_security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
+        Client::connect(&cluster.bootstrap_servers(), client_options(security))
+            .await
+            .expect("the user should authenticate")
     };
     let (admin, alice, bob) = (connect("node").await, connect("alice").await, connect("bob").await);
     for (acls, expected) in [
@@ -238,7 +241,7 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
         (&[(User, "*", "CREATE_TOKENS"), (User, "User:carol", "!CREATE_TOKENS")], Denied),
         (&[(User, "*", "CREATE_TOKENS")], Allowed),
     ] {
-        grant(&admin, acls).await;
+        replace_token_acls(&admin, acls).await;
         assert_eq!(create_token_for(&alice, "carol").await.0, expected, "{acls:?}");
         assert_eq!(create_token_for(&alice, "").await.0, Allowed);
     }
@@ -253,8 +256,12 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
         (&[(Token, "*", "DESCRIBE")], "alice,bob,carol,node", "bob"),
         (&[(Token, "*", "DESCRIBE"), (Token, &*id, "!DESCRIBE")], "alice,carol,node", ""),
     ] {
-        grant(&admin, acls).await;
-        assert_eq!((&*owners(&alice, None).await, &*owners(&alice, Some("bob")).await), (all, bobs), "{acls:?}");
+        replace_token_acls(&admin, acls).await;
+        assert_eq!(
+            (&*visible_token_owners(&alice, None).await, &*visible_token_owners(&alice, Some("bob")).await),
+            (all, bobs),
+            "{acls:?}"
+        );
     }
     // Not even a super user can renew another user's token.
     let renew = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: -1, ..Default::default() };
@@ -270,9 +277,10 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
 #[tokio::test]
 async fn the_size_of_a_token_is_limited() {
     let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);
-    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let admin =
-        client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate"));
+    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let admin = client::Admin::new(
+        Client::connect(&cluster.bootstrap_servers(), alice).await.expect("alice should authenticate"),
+    );
     let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();
     admin.create_token(None, &renewers(20), None).await.expect("a token with 20 renewers should be created");
     let rejected = admin

@@ -1,8 +1,8 @@
 //! Transactions across nodes. The transaction coordinator, the partition leaders and the group coordinator are on
 //! different nodes, and each is killed once.
 
-use super::nodes::{Cluster, values};
-use crate::{TIMEOUT, client, create_topic, read};
+use super::nodes::{Cluster, parse_record_values};
+use crate::{WAIT_TIMEOUT, connect_client, create_topic, read_partition_values};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer, ProducerOptions,
     ProducerRecord, Start, TransactionOptions,
@@ -13,14 +13,14 @@ use types::ErrorCode;
 
 const PARTITIONS: i32 = 3;
 
-pub(super) async fn producer(client: &Client) -> Producer {
+pub(super) async fn transactional_producer(client: &Client) -> Producer {
     let transactional = TransactionOptions { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(client.clone(), options).await.expect("the producer should be created")
 }
 
 /// Writes a value to every partition and commits the group's offset, in one transaction.
-pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
+pub(super) async fn write_in_transaction(producer: &Producer, value: u32, commits: bool) {
     producer.begin_transaction().expect("no transaction should be open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {
@@ -42,8 +42,8 @@ pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
     }
 }
 
-async fn committed(client: &Client, partition: i32, count: usize) -> Vec<u32> {
-    read(client, Isolation::ReadCommitted, "t", partition, count).await
+async fn read_committed_values(client: &Client, partition: i32, count: usize) -> Vec<u32> {
+    read_partition_values(client, Isolation::ReadCommitted, "t", partition, count).await
 }
 
 /// Whichever node dies, each transaction is visible in all of its partitions or in none.
@@ -51,9 +51,9 @@ async fn committed(client: &Client, partition: i32, count: usize) -> Vec<u32> {
 async fn transactions_stay_atomic_when_any_node_dies() {
     let mut cluster = Cluster::start("transactions", 3);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t", PARTITIONS).await;
-    let producer = producer(&client).await;
+    let producer = transactional_producer(&client).await;
     let mut expected = Vec::new();
     for node in 1..=3 {
         for step in 0..12 {
@@ -61,7 +61,7 @@ async fn transactions_stay_atomic_when_any_node_dies() {
                 cluster.kill(node).await;
             }
             let value = u32::try_from(node * 100 + step).expect("small");
-            write(&producer, value, step % 3 != 2).await;
+            write_in_transaction(&producer, value, step % 3 != 2).await;
             expected.extend((step % 3 != 2).then_some(value));
         }
         cluster.start_node(node);
@@ -69,7 +69,7 @@ async fn transactions_stay_atomic_when_any_node_dies() {
         cluster.wait_in_sync("t", 3).await;
     }
     for partition in 0..PARTITIONS {
-        assert_eq!(committed(&client, partition, expected.len()).await, expected, "partition {partition}");
+        assert_eq!(read_committed_values(&client, partition, expected.len()).await, expected, "partition {partition}");
     }
     let offsets = Admin::new(client.clone())
         .group_offsets("movers", Isolation::ReadCommitted)
@@ -84,18 +84,18 @@ async fn transactions_stay_atomic_when_any_node_dies() {
 async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let cluster = Cluster::start("fenced", 3);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t", PARTITIONS).await;
-    let first = producer(&client).await;
+    let first = transactional_producer(&client).await;
     first.begin_transaction().expect("no transaction should be open");
     let record = ProducerRecord { partition: Some(0), value: Some(b"1"), ..ProducerRecord::default() };
     first.send("t", &record).await.expect("the record should be buffered");
     first.flush().await.expect("the flush should succeed");
-    let second = producer(&client).await;
+    let second = transactional_producer(&client).await;
     let error = first.commit().await.expect_err("the fenced producer's commit should fail");
     assert!(matches!(error.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{error}");
-    write(&second, 2, true).await;
-    assert_eq!(committed(&client, 0, 1).await, [2]);
+    write_in_transaction(&second, 2, true).await;
+    assert_eq!(read_committed_values(&client, 0, 1).await, [2]);
 }
 
 /// The number of times the test kills a node. The separate crash tests perform more kills, on real processes.
@@ -118,7 +118,7 @@ async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnOutc
     }
     let mut read: Vec<u32> = Vec::new();
     while read.is_empty() {
-        consumer.poll().await?.iter().for_each(|records| read.extend(values(records)));
+        consumer.poll().await?.iter().for_each(|records| read.extend(parse_record_values(records)));
     }
     read.truncate(20);
     producer.begin_transaction()?;
@@ -152,7 +152,7 @@ enum TxnOutcome {
 async fn consume_transform_produce_is_exactly_once_under_kills() {
     let mut cluster = Cluster::start("once", 3);
     cluster.wait_ready().await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "in", 1).await;
     create_topic(&client, "out", 3).await;
     let count = KILL_COUNT * TXNS_BETWEEN_KILLS * 20;
@@ -168,7 +168,7 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
         .expect("the group's offsets should be fetched");
-    let (mut mover, mut killed, mut step) = (producer(&client).await, None, 0);
+    let (mut mover, mut killed, mut step) = (transactional_producer(&client).await, None, 0);
     loop {
         if step % TXNS_BETWEEN_KILLS == 0 && step / TXNS_BETWEEN_KILLS < KILL_COUNT {
             let node = (step / TXNS_BETWEEN_KILLS % 3).cast_signed() + 1;
@@ -185,20 +185,21 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
             _ => TxnOutcome::Commit,
         };
         step += 1;
-        match tokio::time::timeout(TIMEOUT, consume_and_produce(&client, &mover, ends))
+        match tokio::time::timeout(WAIT_TIMEOUT, consume_and_produce(&client, &mover, ends))
             .await
             .expect("the transaction should not time out")
         {
             Ok(true) if ends != TxnOutcome::Crash => {}
             Ok(false) => break,
             // A new producer takes over the transactional ID, and with it any open transaction.
-            _ => mover = producer(&client).await,
+            _ => mover = transactional_producer(&client).await,
         }
     }
     let mut found = Vec::new();
     for partition in 0..3_u32 {
         let expected = (0..count).filter(|value| value % 3 == partition).count();
-        let of_partition = read(&client, Isolation::ReadCommitted, "out", partition.cast_signed(), expected).await;
+        let of_partition =
+            read_partition_values(&client, Isolation::ReadCommitted, "out", partition.cast_signed(), expected).await;
         let out_of_order = of_partition.windows(2).find(|pair| pair[0] >= pair[1]);
         assert_eq!(out_of_order, None, "partition {partition}");
         found.extend(of_partition);
@@ -214,10 +215,10 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     let mut cluster = Cluster::start("one-down", 3);
     cluster.wait_ready().await;
     cluster.stop(3).await;
-    let client = client(&cluster).await;
+    let client = connect_client(&cluster).await;
     create_topic(&client, "t", 1).await;
     Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("the partitions should be added");
-    write(&producer(&client).await, 7, true).await;
+    write_in_transaction(&transactional_producer(&client).await, 7, true).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
     for topic in ["t", "__consumer_offsets", "__transaction_state"] {
@@ -225,6 +226,6 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     }
     cluster.kill(1).await;
     for partition in 0..PARTITIONS {
-        assert_eq!(committed(&client, partition, 1).await, [7]);
+        assert_eq!(read_committed_values(&client, partition, 1).await, [7]);
     }
 }

@@ -6,60 +6,60 @@ use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsReques
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
 
 /// ACL protocol codes: ANY for filters, and the values used in the test ACL.
-const ANY: i8 = 1;
-const TOPIC: i8 = 2;
-const LITERAL: i8 = 3;
-const READ: i8 = 3;
-const ALLOW: i8 = 3;
+const FILTER_ANY: i8 = 1;
+const RESOURCE_TYPE_TOPIC: i8 = 2;
+const PATTERN_TYPE_LITERAL: i8 = 3;
+const OPERATION_READ: i8 = 3;
+const PERMISSION_ALLOW: i8 = 3;
 
 fn describe_all_request() -> DescribeAclsRequest<'static> {
     DescribeAclsRequest {
-        resource_type_filter: ANY,
-        pattern_type_filter: ANY,
-        operation: ANY,
-        permission_type: ANY,
+        resource_type_filter: FILTER_ANY,
+        pattern_type_filter: FILTER_ANY,
+        operation: FILTER_ANY,
+        permission_type: FILTER_ANY,
         ..DescribeAclsRequest::default()
     }
 }
 
 fn creation() -> AclCreation<'static> {
     AclCreation {
-        resource_type: TOPIC,
+        resource_type: RESOURCE_TYPE_TOPIC,
         resource_name: "t".into(),
-        resource_pattern_type: LITERAL,
+        resource_pattern_type: PATTERN_TYPE_LITERAL,
         principal: "User:alice".into(),
         host: "*".into(),
-        operation: READ,
-        permission_type: ALLOW,
+        operation: OPERATION_READ,
+        permission_type: PERMISSION_ALLOW,
         ..AclCreation::default()
     }
 }
 
 fn filter() -> DeleteAclsFilter<'static> {
     DeleteAclsFilter {
-        resource_type_filter: ANY,
-        pattern_type_filter: ANY,
-        operation: ANY,
-        permission_type: ANY,
+        resource_type_filter: FILTER_ANY,
+        pattern_type_filter: FILTER_ANY,
+        operation: FILTER_ANY,
+        permission_type: FILTER_ANY,
         ..DeleteAclsFilter::default()
     }
 }
 
-fn create(creations: &[AclCreation<'static>]) -> CreateAclsRequest<'static> {
+fn create_acls_request(creations: &[AclCreation<'static>]) -> CreateAclsRequest<'static> {
     CreateAclsRequest { creations: creations.to_vec(), ..CreateAclsRequest::default() }
 }
 
-fn delete(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsRequest<'static> {
+fn delete_acls_request(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsRequest<'static> {
     DeleteAclsRequest { filters: filters.to_vec(), ..DeleteAclsRequest::default() }
 }
 
 /// Runs the ACL steps, on either a broker or a controller listener.
-pub(crate) fn acls(script: &mut Script) {
+pub(crate) fn acl_steps(script: &mut Script) {
     script.step_all_versions("everything", |_| describe_all_request());
     script.step_all_versions("one-topic", |_| DescribeAclsRequest {
-        resource_type_filter: TOPIC,
+        resource_type_filter: RESOURCE_TYPE_TOPIC,
         resource_name_filter: Some("t".into()),
-        pattern_type_filter: LITERAL,
+        pattern_type_filter: PATTERN_TYPE_LITERAL,
         principal_filter: Some("User:alice".into()),
         host_filter: Some("*".into()),
         ..describe_all_request()
@@ -78,29 +78,48 @@ pub(crate) fn acls(script: &mut Script) {
         ..describe_all_request()
     });
 
-    script.step_all_versions("one", |_| create(&[creation()]));
-    script.step_all_versions("two", |_| create(&[creation(), AclCreation { resource_name: "u".into(), ..creation() }]));
-    script.step_all_versions("none", |_| create(&[]));
-    script.step_all_versions("no-principal", |_| create(&[AclCreation { principal: "alice".into(), ..creation() }]));
-    script.step_all_versions("any-resource", |_| create(&[AclCreation { resource_type: ANY, ..creation() }]));
-    script.step_all_versions("any-pattern", |_| create(&[AclCreation { resource_pattern_type: ANY, ..creation() }]));
-    script.step_all_versions("unknown-resource", |_| create(&[AclCreation { resource_type: 0, ..creation() }]));
-    script.step_all_versions("unknown-pattern", |_| {
-        create(&[creation(), AclCreation { resource_pattern_type: 0, ..creation() }])
-    });
-    script.step_all_versions("unknown-operation", |_| create(&[AclCreation { operation: 99, ..creation() }]));
-    script.step_all_versions("unknown-permission", |_| create(&[AclCreation { permission_type: 0, ..creation() }]));
-
-    script.step_all_versions("one", |_| delete(&[filter()]));
+    script.step_all_versions("one", |_| create_acls_request(&[creation()]));
     script.step_all_versions("two", |_| {
-        delete(&[filter(), DeleteAclsFilter { resource_type_filter: TOPIC, ..filter() }])
+        create_acls_request(&[creation(), AclCreation { resource_name: "u".into(), ..creation() }])
     });
-    script.step_all_versions("none", |_| delete(&[]));
-    script
-        .step_all_versions("unknown-resource", |_| delete(&[DeleteAclsFilter { resource_type_filter: 0, ..filter() }]));
+    script.step_all_versions("none", |_| create_acls_request(&[]));
+    script.step_all_versions("no-principal", |_| {
+        create_acls_request(&[AclCreation { principal: "alice".into(), ..creation() }])
+    });
+    script.step_all_versions("any-resource", |_| {
+        create_acls_request(&[AclCreation { resource_type: FILTER_ANY, ..creation() }])
+    });
+    script.step_all_versions("any-pattern", |_| {
+        create_acls_request(&[AclCreation { resource_pattern_type: FILTER_ANY, ..creation() }])
+    });
+    script.step_all_versions("unknown-resource", |_| {
+        create_acls_request(&[AclCreation { resource_type: 0, ..creation() }])
+    });
     script.step_all_versions("unknown-pattern", |_| {
-        delete(&[filter(), DeleteAclsFilter { pattern_type_filter: 0, ..filter() }])
+        create_acls_request(&[creation(), AclCreation { resource_pattern_type: 0, ..creation() }])
     });
-    script.step_all_versions("unknown-operation", |_| delete(&[DeleteAclsFilter { operation: 0, ..filter() }]));
-    script.step_all_versions("unknown-permission", |_| delete(&[DeleteAclsFilter { permission_type: 0, ..filter() }]));
+    script.step_all_versions("unknown-operation", |_| {
+        create_acls_request(&[AclCreation { operation: 99, ..creation() }])
+    });
+    script.step_all_versions("unknown-permission", |_| {
+        create_acls_request(&[AclCreation { permission_type: 0, ..creation() }])
+    });
+
+    script.step_all_versions("one", |_| delete_acls_request(&[filter()]));
+    script.step_all_versions("two", |_| {
+        delete_acls_request(&[filter(), DeleteAclsFilter { resource_type_filter: RESOURCE_TYPE_TOPIC, ..filter() }])
+    });
+    script.step_all_versions("none", |_| delete_acls_request(&[]));
+    script.step_all_versions("unknown-resource", |_| {
+        delete_acls_request(&[DeleteAclsFilter { resource_type_filter: 0, ..filter() }])
+    });
+    script.step_all_versions("unknown-pattern", |_| {
+        delete_acls_request(&[filter(), DeleteAclsFilter { pattern_type_filter: 0, ..filter() }])
+    });
+    script.step_all_versions("unknown-operation", |_| {
+        delete_acls_request(&[DeleteAclsFilter { operation: 0, ..filter() }])
+    });
+    script.step_all_versions("unknown-permission", |_| {
+        delete_acls_request(&[DeleteAclsFilter { permission_type: 0, ..filter() }])
+    });
 }

@@ -28,7 +28,7 @@ pub(crate) use requests::init_producer;
 use requests::{AuthorizationProbe, TestResources};
 use std::collections::{BTreeMap, BTreeSet};
 
-const ADMIN: &str = "127.0.0.1";
+const ADMIN_HOST: &str = "127.0.0.1";
 pub(crate) const CLIENT_HOST: &str = "127.0.0.2";
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -68,7 +68,7 @@ fn parse_table(table: &str) -> Vec<TableRow> {
 /// Merges `kafka-4.4.0.tsv` and `every-version.tsv`, skipping rows of the latter whose request and version the former
 /// already covers. Each remaining row of `every-version.tsv` builds its request like the `kafka-4.4.0.tsv` row with the
 /// nearest version.
-fn table() -> Vec<TableRow> {
+fn load_recorded_table() -> Vec<TableRow> {
     let first = parse_table(include_str!("authorization/kafka-4.4.0.tsv"));
     let mut tested: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
     for TableRow { request_key: (api, version, request), .. } in &first {
@@ -156,7 +156,7 @@ fn authorized_names(kind: ResourceType) -> &'static [&'static str] {
     }
 }
 
-fn creations(right: &str) -> Vec<AclCreation<'static>> {
+fn acl_creations(right: &str) -> Vec<AclCreation<'static>> {
     let (right, permission_type) = right.strip_prefix("deny ").map_or((right, 3), |right| (right, 2));
     let mut words = right.split([':', ' ']);
     let mut word = || words.next().unwrap_or_default();
@@ -186,13 +186,13 @@ fn creations(right: &str) -> Vec<AclCreation<'static>> {
 /// Replaces the client's ACLs with exactly these. They are in effect when this returns.
 pub(crate) fn replace_acls(admin: &mut Script, acls: &BTreeSet<AclSpec>) {
     delete_acls(admin, None);
-    let creations: Vec<_> = acls.iter().flat_map(|right| creations(right)).collect();
+    let creations: Vec<_> = acls.iter().flat_map(|right| acl_creations(right)).collect();
     let request = CreateAclsRequest { creations, ..CreateAclsRequest::default() };
     assert!(admin.query(3, &request, |response| response.results.iter().all(|result| result.error_code == 0)));
 }
 
 /// Deletes the client's ACLs on resources with this name.
-pub(crate) fn remove(admin: &mut Script, name: &str) {
+pub(crate) fn delete_acls_by_name(admin: &mut Script, name: &str) {
     delete_acls(admin, Some(name));
 }
 
@@ -219,7 +219,7 @@ pub(crate) fn bootstrap_acls() -> Vec<controller::VersionedRecord> {
         resource_name: if *kind == ResourceType::Cluster { "kafka-cluster".into() } else { "*".into() },
         pattern_type: 3,
         principal: ANONYMOUS.into(),
-        host: ADMIN.into(),
+        host: ADMIN_HOST.into(),
         operation: Operation::All.code(),
         permission_type: 3,
         ..AccessControlEntryRecord::default()
@@ -236,7 +236,7 @@ fn every_api_matches_kafka_under_every_acl() {
         (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
     let mut world = TestResources::create(&mut admin);
     // Apply each ACL set once, and send all relevant requests under it.
-    let table = table();
+    let table = load_recorded_table();
     let mut by_acls: BTreeMap<Option<BTreeSet<AclSpec>>, Vec<(&TableRow, AuthorizationProbe)>> = BTreeMap::new();
     for line in &table {
         let Some(question) = requests::probe_for(&line.request_key) else { continue };

@@ -47,7 +47,7 @@ pub(crate) fn compressed_batch(codec: Codec) -> Vec<u8> {
 }
 
 /// Builds a batch from an idempotent producer.
-pub(crate) fn idempotent(producer: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
+pub(crate) fn idempotent_batch(producer: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
     let options = BatchOptions {
         producer_id: ProducerId(producer),
         producer_epoch: ProducerEpoch(epoch),

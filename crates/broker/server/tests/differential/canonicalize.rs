@@ -18,7 +18,7 @@ pub(crate) enum Value {
 /// Parses `Debug` output into a value.
 pub(crate) fn parse_debug(debug: &str) -> Value {
     let mut parser = Parser { rest: debug };
-    let value = parser.value();
+    let value = parser.parse_value();
     assert!(parser.rest.trim().is_empty(), "unparsed input: {}", parser.rest);
     value
 }
@@ -79,16 +79,16 @@ impl Parser<'_> {
         word.to_owned()
     }
 
-    fn value(&mut self) -> Value {
+    fn parse_value(&mut self) -> Value {
         if self.eat('[') {
-            return Value::List(self.values(']'));
+            return Value::List(self.parse_values_until(']'));
         }
         if self.eat('"') {
             return Value::Text(self.parse_string());
         }
         let name = self.parse_word();
         if self.eat('(') {
-            return Value::Tuple(name, self.values(')'));
+            return Value::Tuple(name, self.parse_values_until(')'));
         }
         if !self.eat('{') {
             return Value::Atom(name);
@@ -97,16 +97,16 @@ impl Parser<'_> {
         while !self.eat('}') {
             let field = self.parse_word();
             assert!(self.eat(':'), "expected ':' after field {field}: {}", self.rest);
-            fields.push((field, self.value()));
+            fields.push((field, self.parse_value()));
             self.eat(',');
         }
         Value::Struct(fields)
     }
 
-    fn values(&mut self, end: char) -> Vec<Value> {
+    fn parse_values_until(&mut self, end: char) -> Vec<Value> {
         let mut values = Vec::new();
         while !self.eat(end) {
-            values.push(self.value());
+            values.push(self.parse_value());
             self.eat(',');
         }
         values
@@ -142,7 +142,7 @@ fn render(value: &Value, out: &mut String) {
             }
             out.push('}');
         }
-        Value::List(values) => list(values, out),
+        Value::List(values) => render_list(values, out),
         Value::Tuple(name, values) if name == "Some" && values.len() == 1 => render(&values[0], out),
         Value::Tuple(name, values) if name == "Uuid" => {
             let zero = values == &[Value::Atom("AAAAAAAAAAAAAAAAAAAAAA".into())];
@@ -150,7 +150,7 @@ fn render(value: &Value, out: &mut String) {
         }
         Value::Tuple(name, values) => {
             out.push_str(name);
-            list(values, out);
+            render_list(values, out);
         }
         Value::Text(text) => {
             out.push('"');
@@ -169,7 +169,7 @@ fn has_no_tags((name, value): &(String, Value)) -> bool {
 fn render_field(name: &str, value: &Value) -> String {
     let mut out = format!("{name}=");
     match value {
-        Value::List(values) => list(values, &mut out),
+        Value::List(values) => render_list(values, &mut out),
         value => render(value, &mut out),
     }
     out
@@ -215,7 +215,7 @@ fn render_to_string(value: &Value) -> String {
     out
 }
 
-fn list(values: &[Value], out: &mut String) {
+fn render_list(values: &[Value], out: &mut String) {
     let mut rendered: Vec<String> = values.iter().map(render_to_string).collect();
     // Ignore Thalweg's extra topic and group configs. Steps that check individual broker configs name them explicitly.
     let ours = [

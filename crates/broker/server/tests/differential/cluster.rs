@@ -2,7 +2,7 @@
 
 use crate::batches::plain_batch;
 use crate::canonicalize::canonical_line;
-use crate::connection::{RequestOutcome, body};
+use crate::connection::{RequestOutcome, decode_response_body};
 use crate::read::{INFINITE_RETENTION, append};
 use crate::script::Script;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -15,7 +15,7 @@ use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use types::Uuid;
 
-const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
+const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
 /// The APIs whose ApiVersions entries were recorded. An API implemented later is added with the next recording.
 const RECORDED_APIS: &[i16] = &[
@@ -26,7 +26,7 @@ const RECORDED_APIS: &[i16] = &[
 /// Formats an ApiVersions response, keeping only `RECORDED_APIS` and the metadata and quorum features. Kafka's other
 /// entries are dropped because they describe what Thalweg does not implement yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
-    let mut response = body::<ApiVersionsRequest<'_>>(version, frame);
+    let mut response = decode_response_body::<ApiVersionsRequest<'_>>(version, frame);
     response.api_keys.retain(|row| RECORDED_APIS.contains(&row.api_key));
     response.api_keys.sort_by_key(|row| row.api_key);
     response.supported_features.retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
@@ -68,8 +68,8 @@ pub(crate) fn api_versions(script: &mut Script) {
         ("other-cluster", ApiVersionsRequest { cluster_id: Some("other".into()), ..software("rig", "1") }),
         ("other-node", ApiVersionsRequest { node_id: 9, ..software("rig", "1") }),
         ("this-node", ApiVersionsRequest { node_id: 1, ..software("rig", "1") }),
-        ("right", ApiVersionsRequest { node_id: 1, cluster_id: Some(CLUSTER.into()), ..software("rig", "1") }),
-        ("wrong-node", ApiVersionsRequest { node_id: 9, cluster_id: Some(CLUSTER.into()), ..software("rig", "1") }),
+        ("right", ApiVersionsRequest { node_id: 1, cluster_id: Some(CLUSTER_ID.into()), ..software("rig", "1") }),
+        ("wrong-node", ApiVersionsRequest { node_id: 9, cluster_id: Some(CLUSTER_ID.into()), ..software("rig", "1") }),
         ("wrong-cluster", ApiVersionsRequest { node_id: 1, cluster_id: Some("other".into()), ..software("rig", "1") }),
     ];
     for (label, request) in cases {
@@ -103,8 +103,8 @@ fn metadata_request(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataReque
     MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
 
-pub(crate) fn metadata(script: &mut Script) {
-    let id = script.topic("m", 2, &[]);
+pub(crate) fn metadata_steps(script: &mut Script) {
+    let id = script.create_topic("m", 2, &[]);
     script.step_all_versions("one", |_| metadata_request(vec![topic_by_name("m")]));
     // In version 0, an empty topic list means all topics, and auto-creation cannot be disabled.
     script.step_versions("none", 1..=13, |_| metadata_request(vec![]));
@@ -128,7 +128,7 @@ pub(crate) fn metadata(script: &mut Script) {
         script.step("auto-create", v, &request);
         // The response to an auto-creating request may be a transient error. Create another topic to give the broker
         // time, then send the request again.
-        script.topic(&format!("between-v{v}"), 1, &[]);
+        script.create_topic(&format!("between-v{v}"), 1, &[]);
         script.step("auto-created", v, &request);
     }
     for v in 8..=10 {
@@ -154,7 +154,7 @@ pub(crate) fn metadata(script: &mut Script) {
 
 pub(crate) fn describe_topic_partitions(script: &mut Script) {
     for name in ["dtp-a", "dtp-b", "dtp-c"] {
-        script.topic(name, 3, &[]);
+        script.create_topic(name, 3, &[]);
     }
     let request = |names: &[&str], limit, cursor: Option<(&str, i32)>| DescribeTopicPartitionsRequest {
         topics: names
@@ -253,7 +253,7 @@ pub(crate) fn describe_quorum(script: &mut Script) {
 }
 
 pub(crate) fn describe_log_dirs(script: &mut Script) {
-    script.topic("held", 2, INFINITE_RETENTION);
+    script.create_topic("held", 2, INFINITE_RETENTION);
     append(script, "held", 0, plain_batch(3));
     let request = |topics: &[(&str, &[i32])]| {
         let topics = topics.iter().map(|(name, partitions)| DescribableLogDirTopic {

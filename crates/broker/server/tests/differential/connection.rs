@@ -122,7 +122,7 @@ fn connect_from(host: IpAddr, address: &str) -> std::io::Result<TcpStream> {
 }
 
 /// Builds a request frame with an arbitrary body.
-pub(crate) fn frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn build_request_frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     let mut request = key.code().to_be_bytes().to_vec();
     request.extend(version.to_be_bytes());
     request.extend(0_i32.to_be_bytes());
@@ -137,7 +137,7 @@ pub(crate) fn frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes the body of a response frame.
-pub(crate) fn body<'f, R: Request>(version: i16, frame: &'f [u8]) -> R::Response<'f> {
+pub(crate) fn decode_response_body<'f, R: Request>(version: i16, frame: &'f [u8]) -> R::Response<'f> {
     let mut reader = Reader::new(frame);
     decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
     let response = R::Response::decode(&mut reader, version).expect("the response should decode in this version");

@@ -1,6 +1,9 @@
 //! The controller listener (KIP-919): the same admin requests sent directly to it, and the requests it rejects.
 
-use crate::configs::{BROKER, GROUP, SET, TOPIC, change, describe, wait_for_config_changes};
+use crate::configs::{
+    BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, describe_configs_request, incremental_alter_request,
+    wait_for_config_changes,
+};
 use crate::script::Script;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -11,7 +14,7 @@ use protocol::messages::list_offsets_request::ListOffsetsRequest;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
-fn quorum() -> DescribeQuorumRequest<'static> {
+fn describe_quorum_request() -> DescribeQuorumRequest<'static> {
     let topic = TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![PartitionData::default()],
@@ -21,15 +24,15 @@ fn quorum() -> DescribeQuorumRequest<'static> {
 }
 
 /// Finds the controller through the broker of `script`, and adds the controller steps to `script`.
-pub(crate) fn controller(script: &mut Script) {
-    let address = script.query(2, &quorum(), |response| {
+pub(crate) fn controller_steps(script: &mut Script) {
+    let address = script.query(2, &describe_quorum_request(), |response| {
         let listener = &response.nodes[0].listeners[0];
         format!("{}:{}", listener.host, listener.port)
     });
     let mut controller = Script::new(&address);
-    topics(&mut controller);
-    configs(&mut controller);
-    crate::acls::acls(&mut controller);
+    topic_steps(&mut controller);
+    config_steps(&mut controller);
+    crate::acls::acl_steps(&mut controller);
     for endpoint_type in [1, 2, 3] {
         controller.step_versions(&format!("endpoint-{endpoint_type}"), 1..=2, |_| DescribeClusterRequest {
             endpoint_type,
@@ -38,7 +41,8 @@ pub(crate) fn controller(script: &mut Script) {
         });
     }
     controller.step_versions("endpoint-1", 0..=0, |_| DescribeClusterRequest::default());
-    let partition = controller.query(2, &quorum(), |response| response.topics[0].partitions[0].leader_id);
+    let partition =
+        controller.query(2, &describe_quorum_request(), |response| response.topics[0].partitions[0].leader_id);
     assert_eq!(partition, 1);
     controller.step_all_versions("same", |_| UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {
@@ -55,7 +59,7 @@ pub(crate) fn controller(script: &mut Script) {
     script.lines.extend(lines.map(|(label, version, line)| (format!("Controller.{label}"), version, line)));
 }
 
-fn topics(controller: &mut Script) {
+fn topic_steps(controller: &mut Script) {
     controller.step_all_versions("plain", |v| {
         let topic = CreatableTopic {
             name: format!("from-controller-v{v}").into(),
@@ -81,13 +85,22 @@ fn topics(controller: &mut Script) {
     });
 }
 
-fn configs(controller: &mut Script) {
-    controller
-        .step_all_versions("topic", |_| change(TOPIC, "from-controller-v7", &[("retention.ms", SET, Some("5000"))]));
-    controller.step_all_versions("broker", |_| change(BROKER, "1", &[("log.cleaner.backoff.ms", SET, Some("15003"))]));
-    controller.step_all_versions("unknown-topic", |_| change(TOPIC, "absent", &[("retention.ms", SET, Some("5000"))]));
+fn config_steps(controller: &mut Script) {
+    controller.step_all_versions("topic", |_| {
+        incremental_alter_request(TOPIC_RESOURCE, "from-controller-v7", &[("retention.ms", OP_SET, Some("5000"))])
+    });
+    controller.step_all_versions("broker", |_| {
+        incremental_alter_request(BROKER_RESOURCE, "1", &[("log.cleaner.backoff.ms", OP_SET, Some("15003"))])
+    });
+    controller.step_all_versions("unknown-topic", |_| {
+        incremental_alter_request(TOPIC_RESOURCE, "absent", &[("retention.ms", OP_SET, Some("5000"))])
+    });
     wait_for_config_changes(controller, "from-controller-v7");
-    controller.step_all_versions("topic", |_| describe(TOPIC, "from-controller-v7", Some(&["retention.ms"])));
-    controller.step_all_versions("another-broker", |_| describe(BROKER, "9", None));
-    controller.step_all_versions("group", |_| describe(GROUP, "g", Some(&["consumer.session.timeout.ms"])));
+    controller.step_all_versions("topic", |_| {
+        describe_configs_request(TOPIC_RESOURCE, "from-controller-v7", Some(&["retention.ms"]))
+    });
+    controller.step_all_versions("another-broker", |_| describe_configs_request(BROKER_RESOURCE, "9", None));
+    controller.step_all_versions("group", |_| {
+        describe_configs_request(GROUP_RESOURCE, "g", Some(&["consumer.session.timeout.ms"]))
+    });
 }

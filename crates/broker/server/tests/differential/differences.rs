@@ -94,7 +94,7 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
 ];
 
 /// Returns the index and reason of the expected difference for this step, if any.
-pub(crate) fn reason(label: &str) -> Option<(usize, &'static str)> {
+pub(crate) fn find_expected_difference(label: &str) -> Option<(usize, &'static str)> {
     let matches = |pattern: &str| match pattern.strip_suffix('*') {
         Some(prefix) => label.starts_with(prefix),
         None => label == pattern,

@@ -4,7 +4,7 @@
 //! The list of APIs that Kafka supports requires a live Kafka (`cargo xtask diff`), so it is parsed from the page
 //! itself.
 
-use crate::report::{self, AdvertisedApis, Lines};
+use crate::report::{self, AdvertisedApis, ResponseLines};
 use crate::{BrokerResponses, response_details};
 use protocol::ApiKey;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// The heading of the generated section, which runs to the end of the page.
 const SECTION_HEADING: &str = "## Requests\n";
 /// Instructions for regenerating the page.
-const RENEW: &str = "regenerate it with `cargo xtask diff`, or if Kafka is not available, with \
+const REGENERATE_INSTRUCTIONS: &str = "regenerate it with `cargo xtask diff`, or if Kafka is not available, with \
     `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, then review the changes";
 
 fn path() -> PathBuf {
@@ -24,20 +24,22 @@ pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &
     let current = std::fs::read_to_string(path()).expect("the page should exist");
     let expected =
         regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page should have a Requests section");
-    let expected = expected + &response_details::page(&kafka.details, &ours.details);
+    let expected = expected + &response_details::render_detail_sections(&kafka.details, &ours.details);
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
         std::fs::write(path(), expected).expect("the page should be writable");
         return;
     }
     if let Some(stale) = first_difference(&current, &expected) {
-        panic!("docs/book/differences.md is stale: {RENEW}\n{stale}");
+        panic!("docs/book/differences.md is stale: {REGENERATE_INSTRUCTIONS}\n{stale}");
     }
 }
 
 /// Returns the page with its Requests section regenerated.
-fn regenerate(page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis) -> Option<String> {
+fn regenerate(page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve: &AdvertisedApis) -> Option<String> {
     let at = page.find(SECTION_HEADING)?;
-    Some(page[..at].to_owned() + &report::page(kafka, ours, &parse_kafka_apis(&page[at..]), we_serve))
+    Some(
+        page[..at].to_owned() + &report::render_requests_section(kafka, ours, &parse_kafka_apis(&page[at..]), we_serve),
+    )
 }
 
 /// Parses Kafka's supported APIs and versions from the non-empty table cells.
@@ -75,7 +77,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
 /// Negative control: checks that each kind of change is detected as making the differences page stale.
 #[test]
 fn stale_differences_page_is_detected() {
-    let lines = |lines: &[(&str, i16, &str)]| -> Lines {
+    let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };
     let kafka = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
@@ -84,8 +86,9 @@ fn stale_differences_page_is_detected() {
         AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]),
         AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]),
     );
-    let page = "# Title\n\n## Clients\n\n".to_owned() + &report::page(&kafka, &ours, &kafka_serves, &we_serve);
-    let stale = |page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis| {
+    let page = "# Title\n\n## Clients\n\n".to_owned()
+        + &report::render_requests_section(&kafka, &ours, &kafka_serves, &we_serve);
+    let stale = |page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve: &AdvertisedApis| {
         first_difference(
             page,
             &regenerate(page, kafka, ours, we_serve).expect("the page should have a Requests section"),

@@ -4,7 +4,7 @@
 //! The meaning of such a body varies by API and version. These steps check only that both brokers respond the same way.
 
 use crate::canonicalize::canonical_line;
-use crate::connection::{RequestOutcome, frame};
+use crate::connection::{RequestOutcome, build_request_frame};
 use crate::script::Script;
 use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
@@ -16,21 +16,21 @@ use protocol::wire::Reader;
 const BODY_BYTES: usize = 61;
 
 /// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
-pub(crate) fn frames(script: &mut Script) {
+pub(crate) fn malformed_frame_steps(script: &mut Script) {
     for (key, versions) in
         thalweg_server::supported_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED_APIS.contains(key))
     {
         for version in versions.clone() {
             let bodies = malformed_bodies().into_iter().chain(zero_body_variants(key, version));
             for (label, body) in bodies.filter(|(label, _)| !is_skipped(key, version, label)) {
-                step(script, key, version, label, &body);
+                raw_frame_step(script, key, version, label, &body);
             }
         }
         // ApiVersions gets a response in any version (KIP-511), which `cluster.rs` tests.
         if key != ApiKey::ApiVersions {
-            step(script, key, versions.end() + 1, "version-above", &[]);
+            raw_frame_step(script, key, versions.end() + 1, "version-above", &[]);
             if *versions.start() > 0 {
-                step(script, key, versions.start() - 1, "version-below", &[]);
+                raw_frame_step(script, key, versions.start() - 1, "version-below", &[]);
             }
         }
     }
@@ -68,7 +68,7 @@ const APIS_WITHOUT_ZERO_BODY: [ApiKey; 4] = [
 /// because its arrays are non-nullable, transcodes the body from an older version. If that fails too, sets up to three
 /// consecutive bytes to 1, which encodes an empty compact array.
 fn zero_body(key: ApiKey, version: i16) -> Option<Vec<u8>> {
-    let codec = codec(key, "Request");
+    let codec = find_codec(key, "Request");
     let older = (codec.min_version..=version).rev();
     let mut zeroes = older.filter_map(|older| (codec.transcode)(&[0; BODY_BYTES], older, version).ok()?.ok());
     let with_lengths = |at: usize, count: usize| {
@@ -98,18 +98,18 @@ fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
     }
 }
 
-fn codec(key: ApiKey, end: &str) -> &'static Codec {
+fn find_codec(key: ApiKey, end: &str) -> &'static Codec {
     let codec = CODECS.iter().find(|codec| codec.name.strip_suffix(end) == Some(key.name()));
     codec.expect("every API should have a request and a response codec")
 }
 
-fn step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]) {
-    script.connection.send_frame(&frame(key, version, body));
+fn raw_frame_step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]) {
+    script.connection.send_frame(&build_request_frame(key, version, body));
     let line = match script.connection.receive() {
         RequestOutcome::Frame(frame) => {
             let mut reader = Reader::new(&frame);
             decode_response_header(&mut reader, key, version).expect("the response header should decode");
-            let debug = (codec(key, "Response").describe)(reader.rest(), version)
+            let debug = (find_codec(key, "Response").describe)(reader.rest(), version)
                 .expect("the response should decode in this version");
             canonical_line(&debug, version)
         }

@@ -31,9 +31,9 @@ const TOPIC: &str = "of-groups";
 /// First JoinGroup version in which a member must request its member ID first (KIP-394).
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
-pub(crate) fn groups(script: &mut Script) {
+pub(crate) fn group_steps(script: &mut Script) {
     wait_for_coordinator(script);
-    script.topic(TOPIC, 2, INFINITE_RETENTION);
+    script.create_topic(TOPIC, 2, INFINITE_RETENTION);
     find_coordinator(script);
     rejected_join_steps(script);
     for v in 0..=9 {
@@ -42,7 +42,7 @@ pub(crate) fn groups(script: &mut Script) {
     simple_commit_steps(script);
     offset_fetch_steps(script);
     describe_and_list_steps(script);
-    delete(script);
+    deletion_steps(script);
     consumer_groups(script);
 }
 
@@ -84,7 +84,7 @@ fn find_coordinator(script: &mut Script) {
     script.step_versions("no-keys", 4..=6, |v| find_coordinator_request(v, &[], 0));
 }
 
-pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest<'static> {
+pub(crate) fn join_group_request(group: &str, member: &str) -> JoinGroupRequest<'static> {
     let protocol = JoinGroupRequestProtocol {
         name: "mine".into(),
         metadata: vec![1, 2, 3].into(),
@@ -102,28 +102,35 @@ pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest<'static> {
 }
 
 fn rejected_join_steps(script: &mut Script) {
-    script.step_all_versions("empty-group", |_| join("", ""));
-    script
-        .step_all_versions("session-too-short", |_| JoinGroupRequest { session_timeout_ms: 1, ..join("refused", "") });
-    script
-        .step_all_versions("session-negative", |_| JoinGroupRequest { session_timeout_ms: -1, ..join("refused", "") });
+    script.step_all_versions("empty-group", |_| join_group_request("", ""));
+    script.step_all_versions("session-too-short", |_| JoinGroupRequest {
+        session_timeout_ms: 1,
+        ..join_group_request("refused", "")
+    });
+    script.step_all_versions("session-negative", |_| JoinGroupRequest {
+        session_timeout_ms: -1,
+        ..join_group_request("refused", "")
+    });
     script.step_all_versions("session-too-long", |_| JoinGroupRequest {
         session_timeout_ms: i32::MAX,
-        ..join("refused", "")
+        ..join_group_request("refused", "")
     });
-    script.step_all_versions("no-protocols", |_| JoinGroupRequest { protocols: vec![], ..join("refused", "") });
+    script.step_all_versions("no-protocols", |_| JoinGroupRequest {
+        protocols: vec![],
+        ..join_group_request("refused", "")
+    });
     script.step_all_versions("no-protocol-type", |_| JoinGroupRequest {
         protocol_type: "".into(),
-        ..join("refused", "")
+        ..join_group_request("refused", "")
     });
-    script.step_all_versions("unknown-member", |_| join("refused", "nobody"));
+    script.step_all_versions("unknown-member", |_| join_group_request("refused", "nobody"));
     script.step_versions("unknown-static-member", 5..=9, |_| JoinGroupRequest {
         group_instance_id: Some("one".into()),
-        ..join("refused", "nobody")
+        ..join_group_request("refused", "nobody")
     });
     script.step_versions("empty-instance", 5..=9, |_| JoinGroupRequest {
         group_instance_id: Some("".into()),
-        ..join("refused", "")
+        ..join_group_request("refused", "")
     });
 }
 
@@ -132,17 +139,25 @@ fn rejected_join_steps(script: &mut Script) {
 fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
-    let first = join(&group, "");
+    let first = join_group_request(&group, "");
     script.step_with("first", v, &first, |response| {
         member = response.member_id.to_string();
         String::new()
     });
     if v >= MEMBER_ID_REQUIRED_VERSION {
-        script.step("with-its-id", v, &join(&group, &member));
+        script.step("with-its-id", v, &join_group_request(&group, &member));
     }
-    script.step("other-protocol-type", v, &JoinGroupRequest { protocol_type: "other".into(), ..join(&group, "") });
+    script.step(
+        "other-protocol-type",
+        v,
+        &JoinGroupRequest { protocol_type: "other".into(), ..join_group_request(&group, "") },
+    );
     let other = JoinGroupRequestProtocol { name: "another".into(), ..JoinGroupRequestProtocol::default() };
-    script.step("no-protocol-in-common", v, &JoinGroupRequest { protocols: vec![other], ..join(&group, "") });
+    script.step(
+        "no-protocol-in-common",
+        v,
+        &JoinGroupRequest { protocols: vec![other], ..join_group_request(&group, "") },
+    );
     sync_group_steps(script, v.min(5), &group, &member);
     if v <= 4 {
         heartbeat_steps(script, v, &group, &member);
@@ -150,7 +165,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
     if (2..=9).contains(&v) {
         offset_commit_steps(script, v, &group, &member);
     }
-    script.step(&format!("stable.{group}"), v.min(6), &described(&[&group]));
+    script.step(&format!("stable.{group}"), v.min(6), &describe_groups_request(&[&group]));
     if v <= 3 {
         let names = vec![group.clone().into()];
         script.step("not-empty", v, &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() });
@@ -159,7 +174,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
         script.step("subscribed-or-not", 0, &deleted_offsets(&group, TOPIC, &[0]));
     }
     leave_group_steps(script, v.min(5), &group, &member);
-    script.step(&format!("left.{group}"), v.min(6), &described(&[&group]));
+    script.step(&format!("left.{group}"), v.min(6), &describe_groups_request(&[&group]));
 }
 
 fn sync_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
@@ -215,7 +230,12 @@ fn heartbeat_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     }
 }
 
-pub(crate) fn commit(script: &Script, v: i16, group: &str, offsets: &[(i32, i64)]) -> OffsetCommitRequest<'static> {
+pub(crate) fn offset_commit_request(
+    script: &Script,
+    v: i16,
+    group: &str,
+    offsets: &[(i32, i64)],
+) -> OffsetCommitRequest<'static> {
     let partition = |(index, offset): &(i32, i64)| OffsetCommitRequestPartition {
         partition_index: *index,
         committed_offset: *offset,
@@ -224,7 +244,7 @@ pub(crate) fn commit(script: &Script, v: i16, group: &str, offsets: &[(i32, i64)
     };
     let topic = OffsetCommitRequestTopic {
         name: if v < 10 { TOPIC.into() } else { "".into() },
-        topic_id: if v < 10 { Uuid::ZERO } else { script.id(TOPIC) },
+        topic_id: if v < 10 { Uuid::ZERO } else { script.topic_id(TOPIC) },
         partitions: offsets.iter().map(partition).collect(),
         ..OffsetCommitRequestTopic::default()
     };
@@ -241,7 +261,7 @@ fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     let by = |script: &Script, generation: i32, member: &str| OffsetCommitRequest {
         generation_id_or_member_epoch: generation,
         member_id: member.to_owned().into(),
-        ..commit(script, v, group, &[(0, 11)])
+        ..offset_commit_request(script, v, group, &[(0, 11)])
     };
     let request = by(script, 1, member);
     script.step("by-member", v, &request);
@@ -265,30 +285,33 @@ fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
 fn simple_commit_steps(script: &mut Script) {
     for v in 2..=10 {
         let group = format!("simple-v{v}");
-        let request = commit(script, v, &group, &[(0, 5), (1, 0)]);
+        let request = offset_commit_request(script, v, &group, &[(0, 5), (1, 0)]);
         script.step("simple", v, &request);
-        let request = commit(script, v, "", &[(0, 5)]);
+        let request = offset_commit_request(script, v, "", &[(0, 5)]);
         script.step("empty-group", v, &request);
-        let request = commit(script, v, &group, &[(0, -5), (1, i64::MAX)]);
+        let request = offset_commit_request(script, v, &group, &[(0, -5), (1, i64::MAX)]);
         script.step("odd-offsets", v, &request);
-        let request = commit(script, v, &group, &[(99, 1), (-1, 1)]);
+        let request = offset_commit_request(script, v, &group, &[(99, 1), (-1, 1)]);
         script.step("odd-partitions", v, &request);
-        let request = commit(script, v, &group, &[(0, 6), (0, 7)]);
+        let request = offset_commit_request(script, v, &group, &[(0, 6), (0, 7)]);
         script.step("same-partition-twice", v, &request);
-        let request = commit(script, v, &group, &[]);
+        let request = offset_commit_request(script, v, &group, &[]);
         script.step("no-partitions", v, &request);
-        let request = OffsetCommitRequest { topics: vec![], ..commit(script, v, &group, &[]) };
+        let request = OffsetCommitRequest { topics: vec![], ..offset_commit_request(script, v, &group, &[]) };
         script.step("no-topics", v, &request);
-        let mut request = commit(script, v, &group, &[(0, 8)]);
+        let mut request = offset_commit_request(script, v, &group, &[(0, 8)]);
         request.topics[0].partitions[0].committed_metadata = Some("x".repeat(5_000).into());
         script.step("long-metadata", v, &request);
         request.topics[0].partitions[0].committed_metadata = None;
         script.step("null-metadata", v, &request);
-        let mut request = commit(script, v, &group, &[(0, 8)]);
+        let mut request = offset_commit_request(script, v, &group, &[(0, 8)]);
         request.topics[0].name = "absent".into();
         request.topics[0].topic_id = Uuid(77);
         script.step("unknown-topic", v, &request);
-        let request = OffsetCommitRequest { generation_id_or_member_epoch: 0, ..commit(script, v, &group, &[(0, 9)]) };
+        let request = OffsetCommitRequest {
+            generation_id_or_member_epoch: 0,
+            ..offset_commit_request(script, v, &group, &[(0, 9)])
+        };
         script.step("generation-without-member", v, &request);
     }
 }
@@ -308,7 +331,7 @@ fn offset_fetch_request(group: &str, topics: Option<&[(&str, &[i32])]>) -> Offse
 }
 
 fn offset_fetch_steps(script: &mut Script) {
-    let id = script.id(TOPIC);
+    let id = script.topic_id(TOPIC);
     let request = |v: i16, groups: &[&str], topics: Option<&[(&str, &[i32])]>| {
         if v < 8 {
             return offset_fetch_request(groups[0], topics);
@@ -352,20 +375,20 @@ fn offset_fetch_steps(script: &mut Script) {
     });
 }
 
-pub(crate) fn described(groups: &[&str]) -> DescribeGroupsRequest<'static> {
+pub(crate) fn describe_groups_request(groups: &[&str]) -> DescribeGroupsRequest<'static> {
     let groups = groups.iter().map(|group| (*group).to_owned().into()).collect();
     DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() }
 }
 
 fn describe_and_list_steps(script: &mut Script) {
-    script.step_all_versions("simple", |_| described(&["simple-v7"]));
-    script.step_all_versions("unknown", |_| described(&["absent"]));
-    script.step_all_versions("empty-name", |_| described(&[""]));
-    script.step_all_versions("none", |_| described(&[]));
-    script.step_all_versions("same-twice", |_| described(&["absent", "absent"]));
+    script.step_all_versions("simple", |_| describe_groups_request(&["simple-v7"]));
+    script.step_all_versions("unknown", |_| describe_groups_request(&["absent"]));
+    script.step_all_versions("empty-name", |_| describe_groups_request(&[""]));
+    script.step_all_versions("none", |_| describe_groups_request(&[]));
+    script.step_all_versions("same-twice", |_| describe_groups_request(&["absent", "absent"]));
     script.step_versions("operations", 3..=6, |_| DescribeGroupsRequest {
         include_authorized_operations: true,
-        ..described(&["simple-v7"])
+        ..describe_groups_request(&["simple-v7"])
     });
     let listed = |states: &[&str], types: &[&str]| ListGroupsRequest {
         states_filter: states.iter().map(|state| (*state).to_owned().into()).collect(),
@@ -424,7 +447,7 @@ fn leave_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     script.step(&label("again"), v, &leave(group, &[(member, None)]));
 }
 
-fn delete(script: &mut Script) {
+fn deletion_steps(script: &mut Script) {
     script.step("plain", 0, &deleted_offsets("simple-v7", TOPIC, &[0]));
     script.step("again", 0, &deleted_offsets("simple-v7", TOPIC, &[0, 9]));
     script.step("same-partition-twice", 0, &deleted_offsets("simple-v7", TOPIC, &[1, 1]));
@@ -463,7 +486,7 @@ fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> ConsumerGr
 }
 
 /// Builds a member's first heartbeat.
-fn entry(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
+fn first_heartbeat_request(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: 30_000,
         subscribed_topic_names: Some(vec![TOPIC.into()]),
@@ -474,15 +497,15 @@ fn entry(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
 
 fn consumer_groups(script: &mut Script) {
     rejected_consumer_join_steps(script);
-    let id = script.id(TOPIC);
+    let id = script.topic_id(TOPIC);
     let owned = |partitions: &[i32]| {
         Some(vec![TopicPartitions { topic_id: id, partitions: partitions.to_vec(), ..TopicPartitions::default() }])
     };
     for v in 0..=1 {
         let group = format!("new-v{v}");
         let member = "a-member-of-its-own";
-        script.step("entry", v, &entry(&group, member));
-        script.step("entry-again", v, &entry(&group, member));
+        script.step("entry", v, &first_heartbeat_request(&group, member));
+        script.step("entry-again", v, &first_heartbeat_request(&group, member));
         script.step(
             "beat",
             v,
@@ -496,9 +519,9 @@ fn consumer_groups(script: &mut Script) {
         script.step("odd-epoch", v, &heartbeat_request(&group, member, -3));
         script.step("described", v, &describe_consumer(&[&group]));
         if v == 1 {
-            script.step("classic-join", 9, &join(&group, ""));
+            script.step("classic-join", 9, &join_group_request(&group, ""));
             commit_by_epoch_steps(script, &group, member);
-            script.step("consumer-described", 6, &described(&[&group]));
+            script.step("consumer-described", 6, &describe_groups_request(&[&group]));
             let names = vec![group.clone().into()];
             script.step(
                 "consumer-not-empty",
@@ -518,8 +541,8 @@ fn consumer_groups(script: &mut Script) {
 }
 
 fn rejected_consumer_join_steps(script: &mut Script) {
-    type Change = fn(&mut ConsumerGroupHeartbeatRequest<'static>);
-    let changes: [(&str, Change); 12] = [
+    type HeartbeatMutation = fn(&mut ConsumerGroupHeartbeatRequest<'static>);
+    let changes: [(&str, HeartbeatMutation); 12] = [
         ("empty-group", |request| request.group_id = "".into()),
         ("blank-group", |request| request.group_id = " ".into()),
         ("no-rebalance-timeout", |request| request.rebalance_timeout_ms = -1),
@@ -538,18 +561,18 @@ fn rejected_consumer_join_steps(script: &mut Script) {
     ];
     for (label, change) in changes {
         script.step_all_versions(label, |_| {
-            let mut request = entry("refused-new", "a-member-of-its-own");
+            let mut request = first_heartbeat_request("refused-new", "a-member-of-its-own");
             change(&mut request);
             request
         });
     }
-    script.step_versions("no-member-id", 1..=1, |_| entry("refused-new", ""));
+    script.step_versions("no-member-id", 1..=1, |_| first_heartbeat_request("refused-new", ""));
     script.step_versions("bad-regex", 1..=1, |_| ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some("(".into()),
-        ..entry("refused-new", "a-member-of-its-own")
+        ..first_heartbeat_request("refused-new", "a-member-of-its-own")
     });
-    script.step_versions("of-a-classic-group", 1..=1, |_| entry("simple-v7", "a-member-of-its-own"));
+    script.step_versions("of-a-classic-group", 1..=1, |_| first_heartbeat_request("simple-v7", "a-member-of-its-own"));
 }
 
 /// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
@@ -560,7 +583,7 @@ fn commit_by_epoch_steps(script: &mut Script, group: &str, member: &str) {
             let request = OffsetCommitRequest {
                 generation_id_or_member_epoch: epoch,
                 member_id: member.to_owned().into(),
-                ..commit(script, v, group, &[(0, 3)])
+                ..offset_commit_request(script, v, group, &[(0, 3)])
             };
             script.step(&format!("epoch-{epoch}"), v, &request);
         }

@@ -42,7 +42,7 @@ fn start_secured_node(name: &str) -> (ThalwegTestNode, Script, ReconnectingConne
 #[test]
 fn non_broker_cannot_fetch_as_replica() {
     let (_node, mut admin, mut client) = start_secured_node("s24");
-    admin.topic("own", 1, &[]);
+    admin.create_topic("own", 1, &[]);
     let mut as_replica = |replica_id: i32| {
         let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
         let topic = FetchTopic { topic: "own".into(), partitions: vec![partition], ..FetchTopic::default() };
@@ -62,7 +62,7 @@ fn non_broker_cannot_fetch_as_replica() {
 #[test]
 fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
     let (_node, mut admin, mut client) = start_secured_node("s25");
-    admin.topic("own", 1, &[]);
+    admin.create_topic("own", 1, &[]);
     let (victims, attacker_producer) = (init_producer(&mut admin, "other"), init_producer(&mut admin, "own"));
     replace_acls(&mut admin, &acl_set(&["TOPIC:WRITE", "TRANSACTIONAL_ID:WRITE"]));
     let mut end = |id: &'static str, (producer_id, producer_epoch): (i64, i16)| {
@@ -110,7 +110,7 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
 fn group_report_counts_topics_hidden_from_unauthorized_user() {
     let (_node, mut admin, mut client) = start_secured_node("half-a-group");
     let topics = ["own", "other", "third"].map(|name| {
-        admin.topic(name, 1, &[]);
+        admin.create_topic(name, 1, &[]);
         let partitions =
             vec![OffsetCommitRequestPartition { committed_offset: 0, ..OffsetCommitRequestPartition::default() }];
         OffsetCommitRequestTopic { name: name.into(), partitions, ..OffsetCommitRequestTopic::default() }
@@ -144,7 +144,7 @@ fn group_report_counts_topics_hidden_from_unauthorized_user() {
 #[test]
 fn missing_create_acl_is_reported_in_streams_heartbeat_status() {
     let (_node, mut admin, mut client) = start_secured_node("no-internal-topics");
-    admin.topic("own", 1, &[]);
+    admin.create_topic("own", 1, &[]);
     replace_acls(&mut admin, &acl_set(&["GROUP:READ", "TOPIC:DESCRIBE"]));
     let joins = join_request("own.streams2", "member".to_owned(), &["own"], &["own.new"]);
     // The first FindCoordinator creates the offsets topic.

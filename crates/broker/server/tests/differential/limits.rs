@@ -2,7 +2,7 @@
 
 use crate::authorization::{ANONYMOUS, CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, replace_acls};
 use crate::batches::batch;
-use crate::connection::{ReconnectingConnection, RequestOutcome, body};
+use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::node::ThalwegTestNode;
 use crate::script::Script;
 use protocol::messages::alter_client_quotas_request as quota;
@@ -35,7 +35,7 @@ pub(crate) fn send_and_map<R: Request + Encode, T>(
     see: impl FnOnce(R::Response<'_>) -> T,
 ) -> T {
     match wire.send_and_receive(version, request) {
-        RequestOutcome::Frame(frame) => see(body::<R>(version, &frame)),
+        RequestOutcome::Frame(frame) => see(decode_response_body::<R>(version, &frame)),
         other => panic!("{} got no response: {other:?}", R::NAME),
     }
 }
@@ -58,12 +58,12 @@ fn deleting_one_acl_leaves_other_acls_intact() {
         ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
         (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
-    admin.topic("own", 1, &[]);
-    admin.topic("other", 1, &[]);
+    admin.create_topic("own", 1, &[]);
+    admin.create_topic("other", 1, &[]);
     assert_eq!(topic_error_code(&mut client, "own"), TOPIC_AUTHORIZATION_FAILED);
     replace_acls(&mut admin, &acl_set(&["TOPIC:READ", "TOPIC:DESCRIBE any"]));
     assert_eq!((topic_error_code(&mut client, "own"), topic_error_code(&mut client, "other")), (0, 0));
-    crate::authorization::remove(&mut admin, "*");
+    crate::authorization::delete_acls_by_name(&mut admin, "*");
     for _ in 0..2 {
         assert_eq!(
             (topic_error_code(&mut client, "own"), topic_error_code(&mut client, "other")),
@@ -129,7 +129,7 @@ fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Re
 fn envelope_needs_cluster_action_and_is_authorized_as_the_original_client() {
     let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
-    let controller = controller(&mut admin);
+    let controller = controller_address(&mut admin);
     let mut client = ReconnectingConnection::from_host(&controller, CLIENT_HOST);
     assert_eq!(
         envelope_error_code(&mut client, ANONYMOUS),
@@ -146,7 +146,7 @@ fn envelope_needs_cluster_action_and_is_authorized_as_the_original_client() {
 }
 
 /// Returns the address of the controller listener.
-fn controller(admin: &mut Script) -> String {
+fn controller_address(admin: &mut Script) -> String {
     let topic = TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![PartitionData::default()],
@@ -166,7 +166,7 @@ fn clients_cannot_send_inter_node_requests() {
     let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
     replace_acls(&mut admin, &acl_set(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
-    let address = controller(&mut admin);
+    let address = controller_address(&mut admin);
     let mut caller = ReconnectingConnection::from_host(&address, CLIENT_HOST);
     assert_eq!(
         send_and_map(&mut caller, 1, &BrokerHeartbeatRequest::default(), |response| response.error_code),
@@ -198,7 +198,7 @@ fn unauthorized_topic_looks_like_a_missing_topic() {
     let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
         (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
-    let existing = admin.topic("there", 1, &[]);
+    let existing = admin.create_topic("there", 1, &[]);
     assert_eq!((topic_error_code(&mut client, "there"), topic_error_code(&mut client, "missing")), {
         (TOPIC_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED)
     });
@@ -223,7 +223,7 @@ fn denying_describe_hides_a_topic_even_if_write_is_allowed() {
     );
     let (mut admin, mut client) =
         (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
-    admin.topic("own", 1, &[]);
+    admin.create_topic("own", 1, &[]);
     let listed = |client: &mut ReconnectingConnection| {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         send_and_map(client, 12, &request, |response| response.topics.len())
@@ -235,7 +235,7 @@ fn denying_describe_hides_a_topic_even_if_write_is_allowed() {
 }
 
 /// Sets a default quota for all client IDs.
-fn limit(admin: &mut Script, name: &'static str, value: f64) {
+fn set_default_client_quota(admin: &mut Script, name: &'static str, value: f64) {
     let ops = vec![quota::OpData { key: name.into(), value, ..quota::OpData::default() }];
     let entity =
         quota::EntityData { entity_type: "client-id".into(), entity_name: None, ..quota::EntityData::default() };
@@ -252,9 +252,9 @@ fn limit(admin: &mut Script, name: &'static str, value: f64) {
 fn request_over_byte_rate_quota_is_served_with_a_throttle_time() {
     let node = ThalwegTestNode::start("throttled");
     let mut admin = Script::new(&node.address());
-    admin.topic("t", 1, &[]);
-    limit(&mut admin, "producer_byte_rate", 1_000.0);
-    limit(&mut admin, "consumer_byte_rate", 1_000.0);
+    admin.create_topic("t", 1, &[]);
+    set_default_client_quota(&mut admin, "producer_byte_rate", 1_000.0);
+    set_default_client_quota(&mut admin, "consumer_byte_rate", 1_000.0);
     let records = batch(BatchOptions::default(), 2_000);
     assert!(records.len() > 50_000, "{}", records.len());
     let data =
@@ -296,7 +296,7 @@ fn request_over_byte_rate_quota_is_served_with_a_throttle_time() {
 fn controller_mutation_of_any_size_is_allowed_while_quota_remains() {
     let node = ThalwegTestNode::start("mutations");
     let mut admin = Script::new(&node.address());
-    limit(&mut admin, "controller_mutation_rate", 1.0);
+    set_default_client_quota(&mut admin, "controller_mutation_rate", 1.0);
     let create = |name: &'static str, num_partitions: i32| {
         let topic =
             CreatableTopic { name: name.into(), num_partitions, replication_factor: 1, ..CreatableTopic::default() };
@@ -319,7 +319,7 @@ fn controller_mutation_of_any_size_is_allowed_while_quota_remains() {
 fn controller_mutation_quota_is_charged_per_topic() {
     let node = ThalwegTestNode::start("prices");
     let mut admin = Script::new(&node.address());
-    limit(&mut admin, "controller_mutation_rate", 1.0);
+    set_default_client_quota(&mut admin, "controller_mutation_rate", 1.0);
     let topic = |(name, num_partitions): (&'static str, i32)| CreatableTopic {
         name: name.into(),
         num_partitions,

@@ -16,7 +16,7 @@ use protocol::messages::unregister_controller_request::UnregisterControllerReque
 
 const TIMEOUT_MS: i32 = 30_000;
 
-fn elect(election_type: i8, topic: &str, partitions: &[i32]) -> ElectLeadersRequest<'static> {
+fn elect_leaders_request(election_type: i8, topic: &str, partitions: &[i32]) -> ElectLeadersRequest<'static> {
     let named = TopicPartitions {
         topic: topic.to_owned().into(),
         partitions: partitions.to_vec(),
@@ -40,12 +40,12 @@ fn reassign_request(topic: &str, replicas: Option<Vec<i32>>) -> AlterPartitionRe
 }
 
 pub(crate) fn reassignment_steps(script: &mut Script) {
-    script.topic("moves", 2, &[]);
-    script.step_all_versions("preferred", |_| elect(0, "moves", &[0, 1]));
-    script.step_all_versions("unknown-partition", |_| elect(0, "moves", &[7]));
-    script.step_all_versions("unknown-topic", |_| elect(0, "absent", &[0]));
-    script.step_versions("unclean", 1..=2, |_| elect(1, "moves", &[0]));
-    script.step_versions("unknown-type", 1..=2, |_| elect(7, "moves", &[0]));
+    script.create_topic("moves", 2, &[]);
+    script.step_all_versions("preferred", |_| elect_leaders_request(0, "moves", &[0, 1]));
+    script.step_all_versions("unknown-partition", |_| elect_leaders_request(0, "moves", &[7]));
+    script.step_all_versions("unknown-topic", |_| elect_leaders_request(0, "absent", &[0]));
+    script.step_versions("unclean", 1..=2, |_| elect_leaders_request(1, "moves", &[0]));
+    script.step_versions("unknown-type", 1..=2, |_| elect_leaders_request(7, "moves", &[0]));
     script.step_all_versions("same", |_| reassign_request("moves", Some(vec![1])));
     script.step_all_versions("cancel-nothing", |_| reassign_request("moves", None));
     script.step_all_versions("unknown-broker", |_| reassign_request("moves", Some(vec![9])));

@@ -48,7 +48,7 @@ mod transactions;
 mod users;
 mod values;
 
-use script::{Script, format_transcript, parse};
+use script::{Script, format_transcript, parse_transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -59,27 +59,27 @@ const HEADER: &str =
 
 /// All responses from one broker.
 struct BrokerResponses {
-    lines: report::Lines,
+    lines: report::ResponseLines,
     details: response_details::DetailsByStep,
 }
 
 impl BrokerResponses {
     fn collect_from_broker(address: &str) -> BrokerResponses {
         let script = run_script(address);
-        BrokerResponses { lines: parse(&format_transcript(&script.lines)), details: script.details }
+        BrokerResponses { lines: parse_transcript(&format_transcript(&script.lines)), details: script.details }
     }
 
     fn load_recorded() -> BrokerResponses {
         let read =
             |name| std::fs::read_to_string(golden_path(name)).expect("Kafka's recorded responses should be checked in");
         BrokerResponses {
-            lines: parse(&read(TRANSCRIPT_FILE)),
+            lines: parse_transcript(&read(TRANSCRIPT_FILE)),
             details: response_details::parse_recording(&read(DETAILS_FILE)),
         }
     }
 }
 
-fn record(kafka: &str) {
+fn record_kafka_transcript(kafka: &str) {
     let script = run_script(kafka);
     for (name, text) in [
         (TRANSCRIPT_FILE, format_transcript(&script.lines)),
@@ -96,34 +96,34 @@ fn run_script(address: &str) -> Script {
     topics::create_topics(&mut script);
     topics::delete_topics(&mut script);
     topics::create_partitions(&mut script);
-    cluster::metadata(&mut script);
+    cluster::metadata_steps(&mut script);
     cluster::describe_topic_partitions(&mut script);
     cluster::describe_cluster(&mut script);
     cluster::describe_quorum(&mut script);
-    produce::produce(&mut script);
+    produce::produce_steps(&mut script);
     produce::init_producer_id(&mut script);
     read::fetch_steps(&mut script);
     read::list_offsets(&mut script);
     read::leader_epochs(&mut script);
     read::delete_records(&mut script);
     cluster::describe_log_dirs(&mut script);
-    groups::groups(&mut script);
+    groups::group_steps(&mut script);
     streams::streams_groups(&mut script);
     configs::describe_configs(&mut script);
     configs::alter_configs(&mut script);
     configs::incremental_alter_configs(&mut script);
-    values::values(&mut script);
-    acls::acls(&mut script);
-    quotas::quotas(&mut script);
-    users::users(&mut script);
-    tokens::tokens(&mut script);
+    values::config_value_steps(&mut script);
+    acls::acl_steps(&mut script);
+    quotas::quota_steps(&mut script);
+    users::sasl_and_scram_steps(&mut script);
+    tokens::delegation_token_steps(&mut script);
     log_dir_moves::reassignment_steps(&mut script);
     cluster::update_features(&mut script);
-    controller::controller(&mut script);
-    frames::frames(&mut script);
+    controller::controller_steps(&mut script);
+    frames::malformed_frame_steps(&mut script);
     groups::txn_and_share_coordinator_steps(&mut script);
-    transactions::transactions(&mut script);
-    telemetry::telemetry(&mut script);
+    transactions::transaction_steps(&mut script);
+    telemetry::telemetry_steps(&mut script);
     // Run the share group steps last, because they create a topic that would appear in Kafka's responses to any later
     // steps.
     share_groups::share_group_steps(&mut script);
@@ -137,7 +137,7 @@ fn golden_path(name: &str) -> PathBuf {
 #[test]
 fn every_api_and_version_responds_as_kafka_does() {
     if let Ok(kafka) = std::env::var("THALWEG_DIFFERENTIAL_RECORD") {
-        return record(&kafka);
+        return record_kafka_transcript(&kafka);
     }
     if let Ok(page) = std::env::var("THALWEG_DIFFERENTIAL_PAGE") {
         return compare_live_brokers(&page);
@@ -157,7 +157,7 @@ fn every_api_and_version_responds_as_kafka_does() {
         Err(_) => query_broker(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
-        pinned::renew(&compare(&kafka.lines, &ours.lines).expected);
+        pinned::rewrite_pinned_responses(&compare(&kafka.lines, &ours.lines).expected);
     }
     assert_compatible(&kafka, &ours);
     differences_page::check(&kafka, &ours, &we_serve);
@@ -169,12 +169,12 @@ fn compare_live_brokers(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the variable should hold the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
     let (theirs, ours) = (BrokerResponses::collect_from_broker(&kafka), BrokerResponses::collect_from_broker(&target));
-    let text = report::page(
+    let text = report::render_requests_section(
         &theirs.lines,
         &ours.lines,
         &report::query_advertised_apis(&kafka),
         &report::query_advertised_apis(&target),
-    ) + &response_details::page(&theirs.details, &ours.details);
+    ) + &response_details::render_detail_sections(&theirs.details, &ours.details);
     std::fs::write(page, text).expect("the page should be writable");
     assert_compatible(&theirs, &ours);
     let late = response_details::steps_delayed_only_by(&ours.details, &theirs.details);
@@ -184,14 +184,14 @@ fn compare_live_brokers(page: &str) {
 /// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
 /// response.
 fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
-    let ResponseComparison { unexpected, matched_reasons, expected } = compare(&kafka.lines, &ours.lines);
+    let ResponseComparison { unexpected, matched_difference_indexes, expected } = compare(&kafka.lines, &ours.lines);
     let stale: Vec<_> =
-        (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_reasons.contains(at)).collect();
+        (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_difference_indexes.contains(at)).collect();
     let stale: Vec<_> = stale.iter().map(|at| differences::EXPECTED_DIFFERENCES[*at].0).collect();
     assert!(unexpected.is_empty(), "{} steps differ:\n{}", unexpected.len(), unexpected.join("\n"));
     assert!(stale.is_empty(), "these differences no longer occur; remove them from the list: {stale:?}");
     pinned::check(&expected);
-    let too_soon = response_details::unexpectedly_fast(&kafka.details, &ours.details);
+    let too_soon = response_details::unexpectedly_fast_steps(&kafka.details, &ours.details);
     assert!(too_soon.is_empty(), "these responses are immediate, but Kafka delays them: {too_soon:?}");
 }
 
@@ -230,14 +230,17 @@ struct ResponseComparison {
     /// Unexpected differences.
     unexpected: Vec<String>,
     /// The indexes in `EXPECTED_DIFFERENCES` of the differences that actually occurred.
-    matched_reasons: BTreeSet<usize>,
+    matched_difference_indexes: BTreeSet<usize>,
     /// Our responses for the expected differences.
     expected: BTreeMap<(String, i16), String>,
 }
 
 fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) -> ResponseComparison {
-    let mut compared =
-        ResponseComparison { unexpected: Vec::new(), matched_reasons: BTreeSet::new(), expected: BTreeMap::new() };
+    let mut compared = ResponseComparison {
+        unexpected: Vec::new(),
+        matched_difference_indexes: BTreeSet::new(),
+        expected: BTreeMap::new(),
+    };
     let keys: BTreeSet<_> = kafka.keys().chain(ours.keys()).collect();
     for key in keys {
         let (theirs, our_line) = (kafka.get(key), ours.get(key));
@@ -247,9 +250,9 @@ fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16
             continue;
         }
         let format_line = |line: Option<&String>| line.map_or("nothing", String::as_str).to_owned();
-        match differences::reason(&key.0) {
+        match differences::find_expected_difference(&key.0) {
             Some((at, _)) => {
-                compared.matched_reasons.insert(at);
+                compared.matched_difference_indexes.insert(at);
                 compared.expected.insert(key.clone(), format_line(our_line));
             }
             None => {

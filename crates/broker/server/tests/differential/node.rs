@@ -55,11 +55,11 @@ impl ThalwegTestNode {
         let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
         format(&dir, records);
         let mut test_node = ThalwegTestNode { node: None, dir, clock, start_count: 0, settings };
-        test_node.run();
+        test_node.start_node();
         test_node
     }
 
-    fn run(&mut self) {
+    fn start_node(&mut self) {
         let mut properties = properties(&self.dir);
         // Disable lag history. If it were enabled, whether its topic exists (and appears in responses) would depend on
         // the time of day.
@@ -78,13 +78,13 @@ impl ThalwegTestNode {
     /// Stops the node cleanly and restarts it.
     pub(crate) fn restart(&mut self) {
         self.node.take().expect("the node should be running").shutdown().expect("the node should stop cleanly");
-        self.run();
+        self.start_node();
     }
 
     /// Stops the node as if it were killed, and restarts it.
     pub(crate) fn kill_and_restart(&mut self) {
         drop(self.node.take());
-        self.run();
+        self.start_node();
     }
 }
 

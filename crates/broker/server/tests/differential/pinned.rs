@@ -4,8 +4,8 @@
 //! An entry in `differences.rs` allows any difference for a step label. This module checks, for each version, that the
 //! actual difference is still the intended one.
 
-use crate::report::Lines;
-use crate::script::{format_transcript, parse};
+use crate::report::ResponseLines;
+use crate::script::{format_transcript, parse_transcript};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ fn path() -> PathBuf {
 }
 
 /// Rewrites the pinned responses.
-pub(crate) fn renew(actual: &Lines) {
+pub(crate) fn rewrite_pinned_responses(actual: &ResponseLines) {
     let lines: Vec<_> = actual.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
     std::fs::write(path(), HEADER.to_owned() + &format_transcript(&lines))
         .expect("the pinned responses should be written");
@@ -25,8 +25,8 @@ pub(crate) fn renew(actual: &Lines) {
 
 /// Checks the responses that differ from Kafka's against those saved in `thalweg.txt`. Fails if a response has changed,
 /// or if a saved response no longer differs from Kafka's.
-pub(crate) fn check(actual: &Lines) {
-    let pinned = parse(&std::fs::read_to_string(path()).expect("the pinned responses should be readable"));
+pub(crate) fn check(actual: &ResponseLines) {
+    let pinned = parse_transcript(&std::fs::read_to_string(path()).expect("the pinned responses should be readable"));
     let changed = changed_responses(&pinned, actual);
     assert!(
         changed.is_empty(),
@@ -35,7 +35,7 @@ pub(crate) fn check(actual: &Lines) {
     );
 }
 
-fn changed_responses(pinned: &Lines, actual: &Lines) -> Vec<String> {
+fn changed_responses(pinned: &ResponseLines, actual: &ResponseLines) -> Vec<String> {
     let keys: BTreeSet<_> = pinned.keys().chain(actual.keys()).collect();
     let differing = keys.into_iter().filter(|key| pinned.get(*key) != actual.get(*key));
     let format_line = |line: Option<&String>| line.map_or("Kafka's", String::as_str).to_owned();
@@ -49,7 +49,7 @@ fn changed_responses(pinned: &Lines, actual: &Lines) -> Vec<String> {
 /// starts to match Kafka.
 #[test]
 fn expected_difference_allows_only_the_response_saved_for_it() {
-    let lines = |lines: &[(&str, i16, &str)]| -> Lines {
+    let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };
     let pinned = lines(&[("Produce.null", 8, "x"), ("Produce.null", 9, "x")]);

@@ -2,7 +2,7 @@
 
 use crate::batches::{
     FIRST_TIMESTAMP_MS, batch_with_base_offset, batch_with_null_keys, batch_with_timestamp, compressed_batch,
-    idempotent, legacy_v1_message, plain_batch, with_header,
+    idempotent_batch, legacy_v1_message, plain_batch, with_header,
 };
 use crate::connection::RequestOutcome;
 use crate::read::INFINITE_RETENTION;
@@ -17,7 +17,7 @@ use types::{ProducerEpoch, ProducerId};
 
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 
-pub(crate) fn request(
+pub(crate) fn produce_request(
     script: &Script,
     v: i16,
     topic: &str,
@@ -30,7 +30,7 @@ pub(crate) fn request(
     });
     let mut data = TopicProduceData { partition_data: partition_data.collect(), ..TopicProduceData::default() };
     if v >= 13 {
-        data.topic_id = script.id(topic);
+        data.topic_id = script.topic_id(topic);
     } else {
         data.name = topic.to_owned().into();
     }
@@ -40,7 +40,7 @@ pub(crate) fn request(
 /// Runs a step that sends `bytes` to partition 0 of each version's topic.
 fn produce_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in VERSIONS {
-        let request = request(script, v, &format!("p-v{v}"), vec![(0, Some(bytes()))]);
+        let request = produce_request(script, v, &format!("p-v{v}"), vec![(0, Some(bytes()))]);
         script.step(label, v, &request);
     }
 }
@@ -49,14 +49,14 @@ fn produce_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
 /// identical offsets in the topics that other steps use.
 fn stricter_than_kafka_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in VERSIONS {
-        let request = request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);
+        let request = produce_request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);
         script.step(label, v, &request);
     }
 }
 
-pub(crate) fn produce(script: &mut Script) {
+pub(crate) fn produce_steps(script: &mut Script) {
     for v in VERSIONS {
-        script.topic(&format!("p-v{v}"), 2, INFINITE_RETENTION);
+        script.create_topic(&format!("p-v{v}"), 2, INFINITE_RETENTION);
         for (name, config) in [
             ("compacted", ("cleanup.policy", "compact")),
             ("small", ("max.message.bytes", "200")),
@@ -67,11 +67,11 @@ pub(crate) fn produce(script: &mut Script) {
             ("strict", ("message.timestamp.before.max.ms", "1000")),
             ("insync", ("min.insync.replicas", "3")),
         ] {
-            script.topic(&format!("{name}-v{v}"), 1, &[config, INFINITE_RETENTION[0]]);
+            script.create_topic(&format!("{name}-v{v}"), 1, &[config, INFINITE_RETENTION[0]]);
         }
     }
     accepted_batches(script);
-    acks(script);
+    acks_steps(script);
     topic_partition_steps(script);
     malformed_batch_steps(script);
     batch_header_steps(script);
@@ -88,38 +88,45 @@ fn accepted_batches(script: &mut Script) {
     }
     for v in VERSIONS {
         let topic = format!("p-v{v}");
-        let both = request(script, v, &topic, vec![(1, Some(plain_batch(1))), (0, Some(plain_batch(1)))]);
+        let both = produce_request(script, v, &topic, vec![(1, Some(plain_batch(1))), (0, Some(plain_batch(1)))]);
         script.step("two-partitions", v, &both);
-        let twice =
-            request(script, v, &format!("doubly-v{v}"), vec![(0, Some(plain_batch(1))), (0, Some(plain_batch(1)))]);
+        let twice = produce_request(
+            script,
+            v,
+            &format!("doubly-v{v}"),
+            vec![(0, Some(plain_batch(1))), (0, Some(plain_batch(1)))],
+        );
         script.step("same-partition-twice", v, &twice);
     }
 }
 
-fn acks(script: &mut Script) {
+fn acks_steps(script: &mut Script) {
     for v in VERSIONS {
         let topic = format!("p-v{v}");
         for acks in [1, 2, -2, i16::MAX] {
-            let req = ProduceRequest { acks, ..request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
+            let req = ProduceRequest { acks, ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
             script.step(&format!("acks-{acks}"), v, &req);
         }
         for timeout_ms in [0, -1] {
-            let req =
-                ProduceRequest { timeout_ms, acks: 1, ..request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
+            let req = ProduceRequest {
+                timeout_ms,
+                acks: 1,
+                ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))])
+            };
             script.step(&format!("timeout-{timeout_ms}"), v, &req);
         }
-        let req = ProduceRequest { acks: 0, ..request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
+        let req = ProduceRequest { acks: 0, ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
         send_without_response(script, "acks-0", v, &req);
-        let req = ProduceRequest { acks: 0, ..request(script, v, "absent", vec![(0, Some(plain_batch(1)))]) };
+        let req = ProduceRequest { acks: 0, ..produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]) };
         send_without_response(script, "acks-0-unknown-topic", v, &req);
         // Not tested: acks=0 without records, after which Kafka stops serving the connection.
-        let req = ProduceRequest { topic_data: vec![], ..request(script, v, &topic, vec![]) };
+        let req = ProduceRequest { topic_data: vec![], ..produce_request(script, v, &topic, vec![]) };
         script.step("no-topics", v, &req);
-        let req = request(script, v, &topic, vec![]);
+        let req = produce_request(script, v, &topic, vec![]);
         script.step("no-partitions", v, &req);
         let req = ProduceRequest {
             transactional_id: Some("tx".into()),
-            ..request(script, v, &topic, vec![(0, Some(plain_batch(1)))])
+            ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))])
         };
         script.step("plain-with-transactional-id", v, &req);
     }
@@ -143,27 +150,27 @@ fn topic_partition_steps(script: &mut Script) {
     for v in VERSIONS {
         let topic = format!("p-v{v}");
         for (label, index) in [("unknown-partition", 9), ("negative-partition", -1)] {
-            let req = request(script, v, &topic, vec![(index, Some(plain_batch(1)))]);
+            let req = produce_request(script, v, &topic, vec![(index, Some(plain_batch(1)))]);
             script.step(label, v, &req);
         }
-        let req = request(script, v, "absent", vec![(0, Some(plain_batch(1)))]);
+        let req = produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]);
         script.step("unknown-topic", v, &req);
-        let mut req = request(script, v, "absent", vec![(0, Some(plain_batch(1)))]);
+        let mut req = produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]);
         if v >= 13 {
             req.topic_data[0].topic_id = types::Uuid(99);
         } else {
             req.topic_data[0].name = "a b".into();
         }
         script.step("odd-topic", v, &req);
-        let mut req = request(script, v, &topic, vec![(0, Some(plain_batch(1)))]);
-        req.topic_data.extend(request(script, v, "absent", vec![(0, Some(plain_batch(1)))]).topic_data);
+        let mut req = produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]);
+        req.topic_data.extend(produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]).topic_data);
         script.step("one-of-two-unknown", v, &req);
     }
 }
 
 fn malformed_batch_steps(script: &mut Script) {
     // Test null records in only one version, because Kafka 4.4.0 fails on them and stops serving the connection.
-    let req = request(script, 9, "p-v9", vec![(0, None)]);
+    let req = produce_request(script, 9, "p-v9", vec![(0, None)]);
     script.step("null", 9, &req);
     produce_step(script, "empty", &Vec::new);
     produce_step(script, "few-bytes", &|| vec![0; 11]);
@@ -261,7 +268,7 @@ fn topic_config_steps(script: &mut Script) {
     ];
     for (label, topic, bytes) in cases {
         for v in VERSIONS {
-            let req = request(script, v, &format!("{topic}-v{v}"), vec![(0, Some(bytes()))]);
+            let req = produce_request(script, v, &format!("{topic}-v{v}"), vec![(0, Some(bytes()))]);
             script.step(label, v, &req);
         }
     }
@@ -269,24 +276,24 @@ fn topic_config_steps(script: &mut Script) {
 
 fn sequence_number_steps(script: &mut Script) {
     // Brokers do not check that a producer ID was ever allocated, so the first batch with this made-up ID is accepted.
-    produce_step(script, "sequence-first", &|| idempotent(7_000, 0, 0, 2));
-    produce_step(script, "sequence-next", &|| idempotent(7_000, 0, 2, 3));
-    produce_step(script, "sequence-repeated", &|| idempotent(7_000, 0, 2, 3));
-    produce_step(script, "sequence-repeated-older", &|| idempotent(7_000, 0, 0, 2));
-    produce_step(script, "sequence-repeated-in-part", &|| idempotent(7_000, 0, 2, 2));
-    produce_step(script, "sequence-gap", &|| idempotent(7_000, 0, 9, 1));
-    produce_step(script, "sequence-backwards", &|| idempotent(7_000, 0, 4, 1));
-    produce_step(script, "epoch-new-not-from-0", &|| idempotent(7_000, 1, 5, 1));
-    produce_step(script, "epoch-new", &|| idempotent(7_000, 1, 0, 1));
-    produce_step(script, "epoch-old", &|| idempotent(7_000, 0, 5, 1));
-    stricter_than_kafka_step(script, "epoch-negative", &|| idempotent(7_001, -1, 0, 1));
-    produce_step(script, "sequence-negative", &|| idempotent(7_001, 0, -1, 1));
-    produce_step(script, "sequence-first-not-0", &|| idempotent(7_002, 0, 3, 1));
-    produce_step(script, "sequence-first-not-0-next", &|| idempotent(7_002, 0, 4, 1));
-    produce_step(script, "sequence-wraps", &|| idempotent(7_003, 0, i32::MAX, 1));
-    produce_step(script, "sequence-wrapped", &|| idempotent(7_003, 0, 0, 1));
+    produce_step(script, "sequence-first", &|| idempotent_batch(7_000, 0, 0, 2));
+    produce_step(script, "sequence-next", &|| idempotent_batch(7_000, 0, 2, 3));
+    produce_step(script, "sequence-repeated", &|| idempotent_batch(7_000, 0, 2, 3));
+    produce_step(script, "sequence-repeated-older", &|| idempotent_batch(7_000, 0, 0, 2));
+    produce_step(script, "sequence-repeated-in-part", &|| idempotent_batch(7_000, 0, 2, 2));
+    produce_step(script, "sequence-gap", &|| idempotent_batch(7_000, 0, 9, 1));
+    produce_step(script, "sequence-backwards", &|| idempotent_batch(7_000, 0, 4, 1));
+    produce_step(script, "epoch-new-not-from-0", &|| idempotent_batch(7_000, 1, 5, 1));
+    produce_step(script, "epoch-new", &|| idempotent_batch(7_000, 1, 0, 1));
+    produce_step(script, "epoch-old", &|| idempotent_batch(7_000, 0, 5, 1));
+    stricter_than_kafka_step(script, "epoch-negative", &|| idempotent_batch(7_001, -1, 0, 1));
+    produce_step(script, "sequence-negative", &|| idempotent_batch(7_001, 0, -1, 1));
+    produce_step(script, "sequence-first-not-0", &|| idempotent_batch(7_002, 0, 3, 1));
+    produce_step(script, "sequence-first-not-0-next", &|| idempotent_batch(7_002, 0, 4, 1));
+    produce_step(script, "sequence-wraps", &|| idempotent_batch(7_003, 0, i32::MAX, 1));
+    produce_step(script, "sequence-wrapped", &|| idempotent_batch(7_003, 0, 0, 1));
     produce_step(script, "transactional-not-in-transaction", &|| {
-        with_header(idempotent(7_004, 0, 0, 1), |header| header.attributes = 0x10)
+        with_header(idempotent_batch(7_004, 0, 0, 1), |header| header.attributes = 0x10)
     });
 }
 
@@ -297,8 +304,8 @@ fn describe_producers(script: &mut Script) {
     };
     script.step_all_versions("plain", |_| req("p-v9", vec![1]));
     script.step_all_versions("one-producer", |_| req("one-producer", vec![0]));
-    script.topic("one-producer", 1, INFINITE_RETENTION);
-    let first = request(script, 9, "one-producer", vec![(0, Some(idempotent(7_100, 3, 0, 4)))]);
+    script.create_topic("one-producer", 1, INFINITE_RETENTION);
+    let first = produce_request(script, 9, "one-producer", vec![(0, Some(idempotent_batch(7_100, 3, 0, 4)))]);
     script.query(9, &first, |response| assert_eq!(response.responses[0].partition_responses[0].error_code, 0));
     script.step_all_versions("after-a-batch", |_| req("one-producer", vec![0]));
     script.step_all_versions("unknown-partition", |_| req("one-producer", vec![5, -1]));

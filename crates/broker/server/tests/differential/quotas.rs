@@ -7,7 +7,7 @@ use protocol::messages::describe_client_quotas_request::{ComponentData, Describe
 /// The types and names that make up a quota entity.
 type Entity = &'static [(&'static str, Option<&'static str>)];
 
-fn alter(entity: Entity, key: &'static str, value: Option<f64>) -> AlterClientQuotasRequest<'static> {
+fn alter_quotas_request(entity: Entity, key: &'static str, value: Option<f64>) -> AlterClientQuotasRequest<'static> {
     let part = |(kind, name): &(&'static str, Option<&'static str>)| EntityData {
         entity_type: (*kind).into(),
         entity_name: name.map(Into::into),
@@ -19,7 +19,7 @@ fn alter(entity: Entity, key: &'static str, value: Option<f64>) -> AlterClientQu
     AlterClientQuotasRequest { entries: vec![entry], ..AlterClientQuotasRequest::default() }
 }
 
-fn describe(
+fn describe_quotas_request(
     components: &[(&'static str, i8, Option<&'static str>)],
     strict: bool,
 ) -> DescribeClientQuotasRequest<'static> {
@@ -33,7 +33,7 @@ fn describe(
     DescribeClientQuotasRequest { components, strict, ..DescribeClientQuotasRequest::default() }
 }
 
-pub(crate) fn quotas(script: &mut Script) {
+pub(crate) fn quota_steps(script: &mut Script) {
     const CAROL: Entity = &[("user", Some("carol"))];
     const USER_AND_CLIENT_ID: Entity = &[("user", Some("carol")), ("client-id", None)];
     const IP: Entity = &[("ip", Some("10.0.0.1"))];
@@ -60,23 +60,23 @@ pub(crate) fn quotas(script: &mut Script) {
         ("removed-again", USER_AND_CLIENT_ID, "consumer_byte_rate", None),
     ];
     for (label, entity, key, value) in alters {
-        script.step_all_versions(label, |_| alter(entity, key, value));
+        script.step_all_versions(label, |_| alter_quotas_request(entity, key, value));
     }
     script.step_all_versions("validate-only", |_| AlterClientQuotasRequest {
         validate_only: true,
-        ..alter(USER_AND_CLIENT_ID, "x", Some(1.0))
+        ..alter_quotas_request(USER_AND_CLIENT_ID, "x", Some(1.0))
     });
     script.step_all_versions("none", |_| AlterClientQuotasRequest::default());
-    script.step_all_versions("everything", |_| describe(&[], false));
-    script.step_all_versions("everything-strictly", |_| describe(&[], true));
-    script.step_all_versions("one", |_| describe(&[("user", 0, Some("carol"))], true));
-    script.step_all_versions("the-default", |_| describe(&[("user", 1, None)], false));
-    script.step_all_versions("any-ip", |_| describe(&[("ip", 2, None)], false));
-    script.step_all_versions("unknown-kind", |_| describe(&[("group", 2, None)], false));
-    script.step_all_versions("no-kind", |_| describe(&[("", 2, None)], false));
-    script.step_all_versions("unknown-match", |_| describe(&[("user", 3, None)], false));
-    script.step_all_versions("nameless", |_| describe(&[("user", 0, None)], false));
-    script.step_all_versions("named-default", |_| describe(&[("user", 1, Some("carol"))], false));
-    script.step_all_versions("twice", |_| describe(&[("user", 2, None), ("user", 2, None)], false));
-    script.step_all_versions("ip-and-user", |_| describe(&[("ip", 2, None), ("user", 2, None)], false));
+    script.step_all_versions("everything", |_| describe_quotas_request(&[], false));
+    script.step_all_versions("everything-strictly", |_| describe_quotas_request(&[], true));
+    script.step_all_versions("one", |_| describe_quotas_request(&[("user", 0, Some("carol"))], true));
+    script.step_all_versions("the-default", |_| describe_quotas_request(&[("user", 1, None)], false));
+    script.step_all_versions("any-ip", |_| describe_quotas_request(&[("ip", 2, None)], false));
+    script.step_all_versions("unknown-kind", |_| describe_quotas_request(&[("group", 2, None)], false));
+    script.step_all_versions("no-kind", |_| describe_quotas_request(&[("", 2, None)], false));
+    script.step_all_versions("unknown-match", |_| describe_quotas_request(&[("user", 3, None)], false));
+    script.step_all_versions("nameless", |_| describe_quotas_request(&[("user", 0, None)], false));
+    script.step_all_versions("named-default", |_| describe_quotas_request(&[("user", 1, Some("carol"))], false));
+    script.step_all_versions("twice", |_| describe_quotas_request(&[("user", 2, None), ("user", 2, None)], false));
+    script.step_all_versions("ip-and-user", |_| describe_quotas_request(&[("ip", 2, None), ("user", 2, None)], false));
 }

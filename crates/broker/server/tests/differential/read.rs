@@ -1,6 +1,6 @@
 //! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
-use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent, plain_batch};
+use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent_batch, plain_batch};
 use crate::script::Script;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -36,13 +36,13 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
 /// Fills partition 0 with offsets 0-2 uncompressed, 3-5 gzip, and 6-10 from an idempotent producer. Partition 1 stays
 /// empty.
 fn fill_topic(script: &mut Script, topic: &str) {
-    script.topic(topic, 2, INFINITE_RETENTION);
+    script.create_topic(topic, 2, INFINITE_RETENTION);
     append(script, topic, 0, plain_batch(3));
     append(script, topic, 0, compressed_batch(Codec::Gzip));
-    append(script, topic, 0, idempotent(7_200, 0, 0, 5));
+    append(script, topic, 0, idempotent_batch(7_200, 0, 0, 5));
 }
 
-fn records(response: &FetchResponse<'_>) -> String {
+fn format_fetched_records(response: &FetchResponse<'_>) -> String {
     let mut out = String::new();
     for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let Records::Bytes(bytes) = &partition.records else { continue };
@@ -69,7 +69,7 @@ fn records(response: &FetchResponse<'_>) -> String {
 }
 
 /// Builds a full, non-waiting fetch of one partition.
-fn fetch(script: &Script, v: i16, topic: &str, partition: FetchPartition) -> FetchRequest<'static> {
+fn single_partition_fetch(script: &Script, v: i16, topic: &str, partition: FetchPartition) -> FetchRequest<'static> {
     fetch_request(script, v, &[(topic, vec![partition])])
 }
 
@@ -77,7 +77,7 @@ fn fetch_request(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]
     let topics = topics.iter().map(|(name, partitions)| {
         let topic = FetchTopic { partitions: partitions.clone(), ..FetchTopic::default() };
         if v >= 13 {
-            FetchTopic { topic_id: script.id(name), ..topic }
+            FetchTopic { topic_id: script.topic_id(name), ..topic }
         } else {
             FetchTopic { topic: (*name).to_owned().into(), ..topic }
         }
@@ -95,22 +95,24 @@ fn partition_from_offset(fetch_offset: i64) -> FetchPartition {
     FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }
 }
 
-const FETCH: std::ops::RangeInclusive<i16> = 4..=18;
+const FETCH_VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
 
 pub(crate) fn fetch_steps(script: &mut Script) {
     fill_topic(script, "f");
-    for v in FETCH {
-        offsets(script, v);
-        limits(script, v);
-        epochs(script, v);
+    for v in FETCH_VERSIONS {
+        fetch_offset_steps(script, v);
+        fetch_limit_steps(script, v);
+        fetch_epoch_steps(script, v);
         for isolation_level in [1, 2, -1] {
-            let request = FetchRequest { isolation_level, ..fetch(script, v, "f", partition_from_offset(6)) };
-            script.step_with(&format!("isolation-{isolation_level}"), v, &request, records);
+            let request =
+                FetchRequest { isolation_level, ..single_partition_fetch(script, v, "f", partition_from_offset(6)) };
+            script.step_with(&format!("isolation-{isolation_level}"), v, &request, format_fetched_records);
         }
-        let request = FetchRequest { rack_id: "r1".into(), ..fetch(script, v, "f", partition_from_offset(11)) };
+        let request =
+            FetchRequest { rack_id: "r1".into(), ..single_partition_fetch(script, v, "f", partition_from_offset(11)) };
         script.step("rack", v, &request);
         for replica_id in [1, 7, -2] {
-            let mut request = fetch(script, v, "f", partition_from_offset(11));
+            let mut request = single_partition_fetch(script, v, "f", partition_from_offset(11));
             if v >= 15 {
                 request.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
             } else {
@@ -120,17 +122,17 @@ pub(crate) fn fetch_steps(script: &mut Script) {
         }
     }
     // Test v12, the last Fetch version that uses topic names, and the newest version, which uses topic IDs.
-    for v in [12, *FETCH.end()] {
+    for v in [12, *FETCH_VERSIONS.end()] {
         fetch_wait_steps(script, v);
     }
     fill_topic(script, "s");
     for v in 7..=18 {
-        sessions(script, v);
+        fetch_session_steps(script, v);
         invalid_session_steps(script, v);
     }
 }
 
-fn offsets(script: &mut Script, v: i16) {
+fn fetch_offset_steps(script: &mut Script, v: i16) {
     for (label, offset) in [
         ("from-0", 0),
         ("from-4", 4),
@@ -140,16 +142,16 @@ fn offsets(script: &mut Script, v: i16) {
         ("very-negative", i64::MIN),
         ("very-far", i64::MAX),
     ] {
-        let request = fetch(script, v, "f", partition_from_offset(offset));
-        script.step_with(label, v, &request, records);
+        let request = single_partition_fetch(script, v, "f", partition_from_offset(offset));
+        script.step_with(label, v, &request, format_fetched_records);
     }
     for (label, partition) in [("empty-partition", 1), ("unknown-partition", 9), ("negative-partition", -1)] {
-        let request = fetch(script, v, "f", FetchPartition { partition, ..partition_from_offset(0) });
-        script.step_with(label, v, &request, records);
+        let request = single_partition_fetch(script, v, "f", FetchPartition { partition, ..partition_from_offset(0) });
+        script.step_with(label, v, &request, format_fetched_records);
     }
-    let request = fetch(script, v, "absent", partition_from_offset(0));
+    let request = single_partition_fetch(script, v, "absent", partition_from_offset(0));
     script.step("unknown-topic", v, &request);
-    let mut request = fetch(script, v, "f", partition_from_offset(0));
+    let mut request = single_partition_fetch(script, v, "f", partition_from_offset(0));
     if v >= 13 {
         request.topics[0].topic_id = Uuid(99);
     } else {
@@ -158,35 +160,43 @@ fn offsets(script: &mut Script, v: i16) {
     script.step("odd-topic", v, &request);
     let request =
         fetch_request(script, v, &[("f", vec![partition_from_offset(6)]), ("absent", vec![partition_from_offset(0)])]);
-    script.step_with("one-of-two-unknown", v, &request, records);
+    script.step_with("one-of-two-unknown", v, &request, format_fetched_records);
     let request = fetch_request(script, v, &[("f", vec![partition_from_offset(6), partition_from_offset(6)])]);
-    script.step_with("same-partition-twice", v, &request, records);
+    script.step_with("same-partition-twice", v, &request, format_fetched_records);
     let request = fetch_request(script, v, &[]);
     script.step("no-topics", v, &request);
     let request = fetch_request(script, v, &[("f", vec![])]);
     script.step("no-partitions", v, &request);
 }
 
-fn limits(script: &mut Script, v: i16) {
+fn fetch_limit_steps(script: &mut Script, v: i16) {
     for (label, max_bytes) in
         [("max-bytes-1", 1), ("max-bytes-0", 0), ("max-bytes-negative", -1), ("max-bytes-200", 200)]
     {
-        let request = FetchRequest { max_bytes, ..fetch(script, v, "f", partition_from_offset(0)) };
-        script.step_with(label, v, &request, records);
+        let request = FetchRequest { max_bytes, ..single_partition_fetch(script, v, "f", partition_from_offset(0)) };
+        script.step_with(label, v, &request, format_fetched_records);
     }
     for (label, partition_max_bytes) in
         [("partition-max-bytes-1", 1), ("partition-max-bytes-0", 0), ("partition-max-bytes-negative", -1)]
     {
-        let request = fetch(script, v, "f", FetchPartition { partition_max_bytes, ..partition_from_offset(0) });
-        script.step_with(label, v, &request, records);
+        let request =
+            single_partition_fetch(script, v, "f", FetchPartition { partition_max_bytes, ..partition_from_offset(0) });
+        script.step_with(label, v, &request, format_fetched_records);
     }
-    let request =
-        FetchRequest { min_bytes: 1_000_000, max_wait_ms: 5, ..fetch(script, v, "f", partition_from_offset(6)) };
-    script.step_with("min-bytes-not-reached", v, &request, records);
-    let request = FetchRequest { min_bytes: -1, max_wait_ms: 5, ..fetch(script, v, "f", partition_from_offset(11)) };
-    script.step_with("min-bytes-negative", v, &request, records);
-    let request = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", partition_from_offset(11)) };
-    script.step_with("max-wait-negative", v, &request, records);
+    let request = FetchRequest {
+        min_bytes: 1_000_000,
+        max_wait_ms: 5,
+        ..single_partition_fetch(script, v, "f", partition_from_offset(6))
+    };
+    script.step_with("min-bytes-not-reached", v, &request, format_fetched_records);
+    let request = FetchRequest {
+        min_bytes: -1,
+        max_wait_ms: 5,
+        ..single_partition_fetch(script, v, "f", partition_from_offset(11))
+    };
+    script.step_with("min-bytes-negative", v, &request, format_fetched_records);
+    let request = FetchRequest { max_wait_ms: -1, ..single_partition_fetch(script, v, "f", partition_from_offset(11)) };
+    script.step_with("max-wait-negative", v, &request, format_fetched_records);
 }
 
 /// Tests when Fetch responses are sent. Fetches that must return immediately use a maximum wait longer than the
@@ -212,20 +222,21 @@ fn fetch_wait_steps(script: &mut Script, v: i16) {
     ];
     for (label, max_wait_ms, topics) in cases {
         let request = FetchRequest { max_wait_ms, ..fetch_request(script, v, topics) };
-        script.step_with(&format!("wait-{label}"), v, &request, records);
+        script.step_with(&format!("wait-{label}"), v, &request, format_fetched_records);
     }
     let request = FetchRequest {
         min_bytes: 1_000_000,
         max_wait_ms: SHORT_WAIT_MS,
-        ..fetch(script, v, "f", partition_from_offset(6))
+        ..single_partition_fetch(script, v, "f", partition_from_offset(6))
     };
-    script.step_with("wait-for-min-bytes", v, &request, records);
+    script.step_with("wait-for-min-bytes", v, &request, format_fetched_records);
 }
 
-fn epochs(script: &mut Script, v: i16) {
+fn fetch_epoch_steps(script: &mut Script, v: i16) {
     for current_leader_epoch in [0, 5, -2] {
-        let request = fetch(script, v, "f", FetchPartition { current_leader_epoch, ..partition_from_offset(6) });
-        script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, records);
+        let request =
+            single_partition_fetch(script, v, "f", FetchPartition { current_leader_epoch, ..partition_from_offset(6) });
+        script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, format_fetched_records);
     }
     for (label, last_fetched_epoch, offset) in [
         ("fetched-epoch-0", 0, 6),
@@ -233,8 +244,13 @@ fn epochs(script: &mut Script, v: i16) {
         ("fetched-epoch-4", 4, 6),
         ("fetched-epoch-4-at-end", 4, 11),
     ] {
-        let request = fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..partition_from_offset(offset) });
-        script.step_with(label, v, &request, records);
+        let request = single_partition_fetch(
+            script,
+            v,
+            "f",
+            FetchPartition { last_fetched_epoch, ..partition_from_offset(offset) },
+        );
+        script.step_with(label, v, &request, format_fetched_records);
     }
 }
 
@@ -246,11 +262,11 @@ fn open_session(script: &mut Script, v: i16) -> i32 {
     script.query(v, &request, |response| response.session_id)
 }
 
-fn sessions(script: &mut Script, v: i16) {
+fn fetch_session_steps(script: &mut Script, v: i16) {
     let second = FetchPartition { partition: 1, ..partition_from_offset(0) };
     let request =
         FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![partition_from_offset(6), second])]) };
-    script.step_with("session-open", v, &request, records);
+    script.step_with("session-open", v, &request, format_fetched_records);
     let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[]) };
     script.step("session-open-empty", v, &request);
     let id = open_session(script, v);
@@ -260,27 +276,27 @@ fn sessions(script: &mut Script, v: i16) {
         ..fetch_request(script, v, topics)
     };
     let request = next(script, 1, &[]);
-    script.step_with("session-next", v, &request, records);
+    script.step_with("session-next", v, &request, format_fetched_records);
     let request = next(script, 2, &[("s", vec![partition_from_offset(11)])]);
-    script.step_with("session-moved-to-end", v, &request, records);
+    script.step_with("session-moved-to-end", v, &request, format_fetched_records);
     let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..partition_from_offset(0) }])]);
-    script.step_with("session-unknown-partition", v, &request, records);
+    script.step_with("session-unknown-partition", v, &request, format_fetched_records);
     let request = next(script, 4, &[]);
-    script.step_with("session-unknown-partition-again", v, &request, records);
+    script.step_with("session-unknown-partition-again", v, &request, format_fetched_records);
     let forgotten = |script: &Script, partitions: Vec<i32>| {
         let topic = ForgottenTopic { partitions, ..ForgottenTopic::default() };
         if v >= 13 {
-            vec![ForgottenTopic { topic_id: script.id("s"), ..topic }]
+            vec![ForgottenTopic { topic_id: script.topic_id("s"), ..topic }]
         } else {
             vec![ForgottenTopic { topic: "s".into(), ..topic }]
         }
     };
     let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![7]), ..next(script, 5, &[]) };
-    script.step_with("session-forget", v, &request, records);
+    script.step_with("session-forget", v, &request, format_fetched_records);
     let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
-    script.step_with("session-forget-all", v, &request, records);
+    script.step_with("session-forget-all", v, &request, format_fetched_records);
     let request = next(script, 7, &[("s", vec![partition_from_offset(0)])]);
-    script.step_with("session-after-all-forgotten", v, &request, records);
+    script.step_with("session-after-all-forgotten", v, &request, format_fetched_records);
 }
 
 fn invalid_session_steps(script: &mut Script, v: i16) {
@@ -301,7 +317,7 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
         session_epoch: -1,
         ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
     };
-    script.step_with("session-close", v, &request, records);
+    script.step_with("session-close", v, &request, format_fetched_records);
     let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
     script.step("session-closed", v, &request);
     let id = open_session(script, v);
@@ -327,7 +343,7 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
     script.step("session-unknown-topic", v, &request);
 }
 
-fn list(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'static> {
+fn list_offsets_request(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'static> {
     let topic =
         ListOffsetsTopic { name: topic.to_owned().into(), partitions: vec![partition], ..ListOffsetsTopic::default() };
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], timeout_ms: 10_000, ..ListOffsetsRequest::default() }
@@ -338,7 +354,7 @@ fn partition_at_timestamp(timestamp: i64) -> ListOffsetsPartition {
 }
 
 pub(crate) fn list_offsets(script: &mut Script) {
-    script.topic("l", 2, INFINITE_RETENTION);
+    script.create_topic("l", 2, INFINITE_RETENTION);
     append(script, "l", 0, plain_batch(3));
     append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000));
     append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 500));
@@ -365,56 +381,63 @@ pub(crate) fn list_offsets(script: &mut Script) {
         } else {
             timestamp.to_string()
         };
-        script.step_all_versions(&format!("time-{formatted}"), |_| list("l", partition_at_timestamp(timestamp)));
+        script.step_all_versions(&format!("time-{formatted}"), |_| {
+            list_offsets_request("l", partition_at_timestamp(timestamp))
+        });
         script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
-            list("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
+            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
         });
     }
     for current_leader_epoch in [0, 5, -2] {
         script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
-            list("l", ListOffsetsPartition { current_leader_epoch, ..partition_at_timestamp(-1) })
+            list_offsets_request("l", ListOffsetsPartition { current_leader_epoch, ..partition_at_timestamp(-1) })
         });
     }
     for isolation_level in [1, 2] {
         script.step_all_versions(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
             isolation_level,
-            ..list("l", partition_at_timestamp(-1))
+            ..list_offsets_request("l", partition_at_timestamp(-1))
         });
     }
     for replica_id in [1, -2, 9] {
         script.step_all_versions(&format!("replica-{replica_id}"), |_| ListOffsetsRequest {
             replica_id,
-            ..list("l", partition_at_timestamp(-1))
+            ..list_offsets_request("l", partition_at_timestamp(-1))
         });
     }
-    script.step_all_versions("unknown-topic", |_| list("absent", partition_at_timestamp(-1)));
-    script.step_all_versions("invalid-name", |_| list("a b", partition_at_timestamp(-1)));
-    script.step_all_versions("empty-name", |_| list("", partition_at_timestamp(-1)));
+    script.step_all_versions("unknown-topic", |_| list_offsets_request("absent", partition_at_timestamp(-1)));
+    script.step_all_versions("invalid-name", |_| list_offsets_request("a b", partition_at_timestamp(-1)));
+    script.step_all_versions("empty-name", |_| list_offsets_request("", partition_at_timestamp(-1)));
     script.step_all_versions("same-topic-twice", |_| {
-        let one = list("l", partition_at_timestamp(-1)).topics;
-        ListOffsetsRequest { topics: [one.clone(), one].concat(), ..list("l", partition_at_timestamp(-1)) }
+        let one = list_offsets_request("l", partition_at_timestamp(-1)).topics;
+        ListOffsetsRequest {
+            topics: [one.clone(), one].concat(),
+            ..list_offsets_request("l", partition_at_timestamp(-1))
+        }
     });
     script.step_all_versions("no-partitions", |_| {
-        let mut request = list("l", partition_at_timestamp(-1));
+        let mut request = list_offsets_request("l", partition_at_timestamp(-1));
         request.topics[0].partitions.clear();
         request
     });
     script.step_all_versions("unknown-partition", |_| {
-        list("l", ListOffsetsPartition { partition_index: 9, ..partition_at_timestamp(-1) })
+        list_offsets_request("l", ListOffsetsPartition { partition_index: 9, ..partition_at_timestamp(-1) })
     });
     script.step_all_versions("negative-partition", |_| {
-        list("l", ListOffsetsPartition { partition_index: -1, ..partition_at_timestamp(-1) })
+        list_offsets_request("l", ListOffsetsPartition { partition_index: -1, ..partition_at_timestamp(-1) })
     });
     script.step_all_versions("twice", |_| {
-        let mut request = list("l", partition_at_timestamp(-1));
+        let mut request = list_offsets_request("l", partition_at_timestamp(-1));
         request.topics[0].partitions.push(partition_at_timestamp(-2));
         request
     });
-    script
-        .step_all_versions("none", |_| ListOffsetsRequest { topics: vec![], ..list("l", partition_at_timestamp(-1)) });
+    script.step_all_versions("none", |_| ListOffsetsRequest {
+        topics: vec![],
+        ..list_offsets_request("l", partition_at_timestamp(-1))
+    });
     script.step_all_versions("timeout-0", |_| ListOffsetsRequest {
         timeout_ms: 0,
-        ..list("l", partition_at_timestamp(-1))
+        ..list_offsets_request("l", partition_at_timestamp(-1))
     });
 }
 
@@ -504,10 +527,12 @@ pub(crate) fn delete_records(script: &mut Script) {
         ..request(format!("d-v{v}"), &[(0, 11)])
     });
     for v in 4..=4 {
-        let (name, id) = ("d-v2", script.id("d-v2"));
+        let (name, id) = ("d-v2", script.topic_id("d-v2"));
         assert_ne!(id, Uuid::ZERO);
-        let below_log_start = fetch(script, v, name, partition_from_offset(3));
+        let below_log_start = single_partition_fetch(script, v, name, partition_from_offset(3));
         script.step("below-log-start", v, &below_log_start);
     }
-    script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| list("d-v2", partition_at_timestamp(-3)));
+    script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| {
+        list_offsets_request("d-v2", partition_at_timestamp(-3))
+    });
 }

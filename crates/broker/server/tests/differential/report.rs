@@ -1,14 +1,14 @@
 //! Renders the section of `docs/book/differences.md` that `cargo xtask diff` generates from two live brokers: an
 //! API-by-version table, and the differences with their reasons.
 
-use crate::connection::{ReconnectingConnection, RequestOutcome, body};
+use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::{compare, differences};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Response lines by step label and version.
-pub(crate) type Lines = BTreeMap<(String, i16), String>;
+pub(crate) type ResponseLines = BTreeMap<(String, i16), String>;
 
 /// The APIs that a broker advertises, with their version ranges.
 pub(crate) type AdvertisedApis = BTreeMap<i16, (i16, i16)>;
@@ -23,17 +23,22 @@ pub(crate) fn query_advertised_apis(address: &str) -> AdvertisedApis {
     let RequestOutcome::Frame(frame) = ReconnectingConnection::new(address).send_and_receive(4, &software) else {
         panic!("ApiVersions got no response")
     };
-    let response = body::<ApiVersionsRequest<'_>>(4, &frame);
+    let response = decode_response_body::<ApiVersionsRequest<'_>>(4, &frame);
     response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
 }
 
 /// Renders the Requests section of the page.
-pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, we_serve: &AdvertisedApis) -> String {
+pub(crate) fn render_requests_section(
+    kafka: &ResponseLines,
+    ours: &ResponseLines,
+    kafka_serves: &AdvertisedApis,
+    we_serve: &AdvertisedApis,
+) -> String {
     let differing: BTreeMap<&(String, i16), &str> = kafka
         .keys()
         .chain(ours.keys())
         .filter(|key| !responses_match(kafka, ours, key))
-        .map(|key| (key, differences::reason(&key.0).map_or("not explained", |(_, reason)| reason)))
+        .map(|key| (key, differences::find_expected_difference(&key.0).map_or("not explained", |(_, reason)| reason)))
         .collect();
     let steps: BTreeSet<&(String, i16)> = kafka.keys().chain(ours.keys()).collect();
     let mut out = format!(
@@ -42,7 +47,7 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
         steps.iter().map(|(label, _)| label).collect::<BTreeSet<_>>().len(),
         differing.len()
     );
-    out.push_str(&versions(&steps, &differing, kafka_serves, we_serve));
+    out.push_str(&render_version_table(&steps, &differing, kafka_serves, we_serve));
     out.push_str("\n### Response differences\n\nEach row shows the part of the response that differs, for the highest version listed.\n\n| request | versions | Kafka | Thalweg | reason |\n|---|---|---|---|---|\n");
     let mut labels: BTreeMap<&str, (Vec<i16>, &str)> = BTreeMap::new();
     for ((label, version), reason) in &differing {
@@ -50,7 +55,7 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
     }
     for (label, (versions, reason)) in labels {
         let last = (label.to_owned(), versions.last().copied().unwrap_or_default());
-        let line = |lines: &Lines| lines.get(&last).cloned().unwrap_or_else(|| "nothing".to_owned());
+        let line = |lines: &ResponseLines| lines.get(&last).cloned().unwrap_or_else(|| "nothing".to_owned());
         let (theirs, our_part) = differing_parts(&line(kafka), &line(ours));
         out.push_str(&format!("| `{label}` | {} | `{theirs}` | `{our_part}` | {reason} |\n", format_ranges(&versions)));
     }
@@ -58,14 +63,16 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
 }
 
 /// Returns whether both responses are equal, apart from extra error messages in ours.
-fn responses_match(kafka: &Lines, ours: &Lines, key: &(String, i16)) -> bool {
-    let one = |lines: &Lines| lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<Lines>();
+fn responses_match(kafka: &ResponseLines, ours: &ResponseLines, key: &(String, i16)) -> bool {
+    let one = |lines: &ResponseLines| {
+        lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<ResponseLines>()
+    };
     let compared = compare(&one(kafka), &one(ours));
     compared.unexpected.is_empty() && compared.expected.is_empty()
 }
 
 /// Renders the table with one row per API and one column per version.
-fn versions(
+fn render_version_table(
     steps: &BTreeSet<&(String, i16)>,
     differing: &BTreeMap<&(String, i16), &str>,
     kafka_serves: &AdvertisedApis,
@@ -138,7 +145,7 @@ fn format_ranges(versions: &[i16]) -> String {
 
 #[test]
 fn differences_page_marks_each_version_as_equal_different_or_unsupported() {
-    let lines = |lines: &[(&str, i16, &str)]| -> Lines {
+    let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };
     let kafka =
@@ -146,7 +153,7 @@ fn differences_page_marks_each_version_as_equal_different_or_unsupported() {
     let ours =
         lines(&[("Produce.null", 9, "x"), ("Produce.plain", 9, "b"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
     let served = AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]);
-    let page = page(&kafka, &ours, &served, &AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]));
+    let page = render_requests_section(&kafka, &ours, &served, &AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]));
     assert!(page.contains("| Produce |  |  |  |  |  |  |  |  |  | ≠1 |"), "{page}");
     assert!(page.contains("| Fetch |  |  |  |  | = | ≠1 |  |  |  |  |"), "{page}");
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");

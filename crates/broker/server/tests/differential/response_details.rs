@@ -7,7 +7,7 @@
 
 use crate::canonicalize::{Value, parse_debug, without_version};
 use crate::differences::FASTER_THAN_KAFKA;
-use crate::script::{format_transcript, parse};
+use crate::script::{format_transcript, parse_transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
         let latency = if cells.next() == Some("waited") { 2 * DELAYED_THRESHOLD } else { Duration::ZERO };
         ResponseDetails { latency, error_messages: cells.map(str::to_owned).collect() }
     };
-    parse(text).into_iter().map(|(step, line)| (step, details(line))).collect()
+    parse_transcript(text).into_iter().map(|(step, line)| (step, details(line))).collect()
 }
 
 /// Returns the steps whose response was delayed in the `slow` results but immediate in the `quick` results.
@@ -87,13 +87,13 @@ pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &Details
 }
 
 /// Returns the steps that Kafka delays and this node responds to immediately, without a listed reason.
-pub(crate) fn unexpectedly_fast<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
+pub(crate) fn unexpectedly_fast_steps<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
     let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
     steps_delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
 }
 
 /// Renders the page's sections on response timing and error messages.
-pub(crate) fn page(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
+pub(crate) fn render_detail_sections(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
     let mut out = "\n### Response timing\n\nIf Kafka delays a response by more than 300 ms, Thalweg does too, \
         except for these requests.\n\n| request | reason |\n|---|---|\n"
         .to_owned();
@@ -127,9 +127,9 @@ fn early_response_or_changed_error_message_is_detected() {
     let kafka = parse_recording(&format_recording(&details("No such topic.", 505)));
     let (same, other) = (details("No such topic.", 502), details("topic is gone", 1));
     assert_eq!(
-        [unexpectedly_fast(&kafka, &same), unexpectedly_fast(&kafka, &other)],
+        [unexpectedly_fast_steps(&kafka, &same), unexpectedly_fast_steps(&kafka, &other)],
         [vec![], vec!["Fetch.deleted-topic"]]
     );
-    assert!(page(&kafka, &same).contains("0 messages differ"));
-    assert!(page(&kafka, &other).contains("| No such topic. | topic is gone |"));
+    assert!(render_detail_sections(&kafka, &same).contains("0 messages differ"));
+    assert!(render_detail_sections(&kafka, &other).contains("| No such topic. | topic is gone |"));
 }

@@ -2,7 +2,10 @@
 //! configs, feature levels and producer IDs. Dynamic broker configs take effect without a restart.
 
 use crate::canonicalize::canonical_line;
-use crate::configs::{BROKER, DELETE, GROUP, SET, TOPIC, change, describe};
+use crate::configs::{
+    BROKER_RESOURCE, GROUP_RESOURCE, OP_DELETE, OP_SET, TOPIC_RESOURCE, describe_configs_request,
+    incremental_alter_request,
+};
 use crate::connection::ReconnectingConnection;
 use crate::node::ThalwegTestNode;
 use crate::script::Script;
@@ -14,7 +17,7 @@ use protocol::messages::list_config_resources_request::ListConfigResourcesReques
 use protocol::messages::metadata_request::MetadataRequest;
 
 fn alter_configs(script: &mut Script, kind: i8, name: &str, changes: &[(&str, i8, Option<&str>)]) {
-    let request = change(kind, name, changes);
+    let request = incremental_alter_request(kind, name, changes);
     script
         .query(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]));
 }
@@ -42,11 +45,13 @@ fn visible_metadata(address: &str) -> Vec<String> {
         topics.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.leader_epoch = 0);
         format!("{topics:?}")
     }));
-    for (kind, name) in [(TOPIC, "kept"), (TOPIC, "grown"), (BROKER, ""), (GROUP, "g")] {
-        let request = describe(kind, name, None);
+    for (kind, name) in
+        [(TOPIC_RESOURCE, "kept"), (TOPIC_RESOURCE, "grown"), (BROKER_RESOURCE, ""), (GROUP_RESOURCE, "g")]
+    {
+        let request = describe_configs_request(kind, name, None);
         seen.push(script.query(4, &request, |response| canonical_line(&format!("{:?}", response.results), 4)));
     }
-    let dynamic = describe(BROKER, "1", Some(&["log.retention.ms", "max.connections.per.ip"]));
+    let dynamic = describe_configs_request(BROKER_RESOURCE, "1", Some(&["log.retention.ms", "max.connections.per.ip"]));
     seen.push(script.query(4, &dynamic, |response| canonical_line(&format!("{:?}", response.results), 4)));
     let resources = ListConfigResourcesRequest::default();
     seen.push(script.query(1, &resources, |response| format!("{:?}", response.config_resources)));
@@ -60,9 +65,9 @@ fn visible_metadata(address: &str) -> Vec<String> {
 }
 
 fn populate_metadata(script: &mut Script) {
-    script.topic("kept", 3, &[("retention.ms", "1234567"), ("cleanup.policy", "compact,delete")]);
-    script.topic("grown", 1, &[]);
-    script.topic("gone", 1, &[("retention.ms", "1")]);
+    script.create_topic("kept", 3, &[("retention.ms", "1234567"), ("cleanup.policy", "compact,delete")]);
+    script.create_topic("grown", 1, &[]);
+    script.create_topic("gone", 1, &[("retention.ms", "1")]);
     let topic =
         CreatePartitionsTopic { name: "grown".into(), count: 4, assignments: None, ..CreatePartitionsTopic::default() };
     let grow =
@@ -71,11 +76,11 @@ fn populate_metadata(script: &mut Script) {
     let delete =
         DeleteTopicsRequest { topic_names: vec!["gone".into()], timeout_ms: 30_000, ..DeleteTopicsRequest::default() };
     script.query(5, &delete, |response| assert_eq!(response.responses[0].error_code, 0));
-    alter_configs(script, TOPIC, "grown", &[("segment.bytes", SET, Some("2000000"))]);
-    alter_configs(script, TOPIC, "kept", &[("retention.ms", DELETE, None)]);
-    alter_configs(script, BROKER, "", &[("log.retention.ms", SET, Some("70000"))]);
-    alter_configs(script, BROKER, "1", &[("max.connections.per.ip", SET, Some("1000"))]);
-    alter_configs(script, GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("50000"))]);
+    alter_configs(script, TOPIC_RESOURCE, "grown", &[("segment.bytes", OP_SET, Some("2000000"))]);
+    alter_configs(script, TOPIC_RESOURCE, "kept", &[("retention.ms", OP_DELETE, None)]);
+    alter_configs(script, BROKER_RESOURCE, "", &[("log.retention.ms", OP_SET, Some("70000"))]);
+    alter_configs(script, BROKER_RESOURCE, "1", &[("max.connections.per.ip", OP_SET, Some("1000"))]);
+    alter_configs(script, GROUP_RESOURCE, "g", &[("consumer.session.timeout.ms", OP_SET, Some("50000"))]);
 }
 
 #[test]
@@ -99,12 +104,12 @@ fn metadata_survives_clean_shutdown_and_kill() {
 fn connection_limit_takes_effect_without_restart() {
     let mut node = ThalwegTestNode::start("limits");
     let mut script = Script::new(&node.address());
-    alter_configs(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
+    alter_configs(&mut script, BROKER_RESOURCE, "", &[("max.connections.per.ip", OP_SET, Some("1"))]);
     assert!(
         !ReconnectingConnection::new(&node.address()).is_responsive(),
         "the script's connection should use up the limit of one"
     );
-    alter_configs(&mut script, BROKER, "1", &[("max.connections.per.ip", SET, Some("2"))]);
+    alter_configs(&mut script, BROKER_RESOURCE, "1", &[("max.connections.per.ip", OP_SET, Some("2"))]);
     assert!(
         ReconnectingConnection::new(&node.address()).is_responsive(),
         "a per-broker config should override the cluster-wide default"
@@ -127,16 +132,16 @@ fn connection_limit_takes_effect_without_restart() {
 fn topic_defaults_take_effect_without_restart() {
     let node = ThalwegTestNode::start("defaults");
     let mut script = Script::new(&node.address());
-    script.topic("t", 1, &[]);
-    alter_configs(&mut script, BROKER, "", &[("message.max.bytes", SET, Some("100"))]);
+    script.create_topic("t", 1, &[]);
+    alter_configs(&mut script, BROKER_RESOURCE, "", &[("message.max.bytes", OP_SET, Some("100"))]);
     assert_eq!(produce_error_code(&mut script), types::ErrorCode::MessageTooLarge.code());
-    alter_configs(&mut script, BROKER, "1", &[("message.max.bytes", SET, Some("1000"))]);
+    alter_configs(&mut script, BROKER_RESOURCE, "1", &[("message.max.bytes", OP_SET, Some("1000"))]);
     assert_eq!(produce_error_code(&mut script), 0);
-    alter_configs(&mut script, TOPIC, "t", &[("max.message.bytes", SET, Some("100"))]);
+    alter_configs(&mut script, TOPIC_RESOURCE, "t", &[("max.message.bytes", OP_SET, Some("100"))]);
     assert_eq!(produce_error_code(&mut script), types::ErrorCode::MessageTooLarge.code());
 }
 
 fn produce_error_code(script: &mut Script) -> i16 {
-    let request = crate::produce::request(script, 9, "t", vec![(0, Some(crate::batches::plain_batch(5)))]);
+    let request = crate::produce::produce_request(script, 9, "t", vec![(0, Some(crate::batches::plain_batch(5)))]);
     script.query(9, &request, |response| response.responses[0].partition_responses[0].error_code)
 }

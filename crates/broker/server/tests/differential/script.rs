@@ -2,7 +2,7 @@
 //! lines.
 
 use crate::canonicalize::canonical_line;
-use crate::connection::{ReconnectingConnection, RequestOutcome, body};
+use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::response_details::{self, ResponseDetails};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::wire::{Encode, Request};
@@ -86,7 +86,7 @@ impl Script {
             RequestOutcome::TimedOut => "silent".to_owned(),
             RequestOutcome::Frame(frame) => {
                 let after = sent_at.elapsed();
-                let response = body::<R>(version, &frame);
+                let response = decode_response_body::<R>(version, &frame);
                 let debug = format!("{response:?}");
                 self.details.insert(
                     (format!("{}.{label}", R::KEY.name()), version),
@@ -105,7 +105,7 @@ impl Script {
     }
 
     /// Creates a topic without recording a step, and returns its ID.
-    pub(crate) fn topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
+    pub(crate) fn create_topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
             value: Some((*value).into()),
@@ -129,7 +129,7 @@ impl Script {
     }
 
     /// Returns a topic's ID, or zero if it was never created.
-    pub(crate) fn id(&self, name: &str) -> Uuid {
+    pub(crate) fn topic_id(&self, name: &str) -> Uuid {
         self.ids.get(name).copied().unwrap_or(Uuid::ZERO)
     }
 
@@ -145,7 +145,7 @@ impl Script {
         for<'r> R::Response<'r>: Debug,
     {
         match self.connection.send_and_receive(version, request) {
-            RequestOutcome::Frame(frame) => find(&body::<R>(version, &frame)),
+            RequestOutcome::Frame(frame) => find(&decode_response_body::<R>(version, &frame)),
             other => panic!("{} got no response: {other:?}", R::NAME),
         }
     }
@@ -188,7 +188,7 @@ pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
 }
 
 /// Parses a transcript into one line per version.
-pub(crate) fn parse(transcript: &str) -> BTreeMap<(String, i16), String> {
+pub(crate) fn parse_transcript(transcript: &str) -> BTreeMap<(String, i16), String> {
     let mut all = BTreeMap::new();
     for line in transcript.lines().filter(|line| !line.starts_with('#')) {
         let (label, rest) = line.split_once(" v").expect("the line should have a label and versions");

@@ -5,7 +5,7 @@
 //! partition's state.
 
 use crate::batches::plain_batch;
-use crate::groups::{described, join};
+use crate::groups::{describe_groups_request, join_group_request};
 use crate::read::{INFINITE_RETENTION, append};
 use crate::script::Script;
 use protocol::messages as m;
@@ -40,7 +40,7 @@ const MEMBER: &str = "a-member-of-its-own";
 const GROUP_RESOURCE: i8 = 32;
 
 pub(crate) fn share_group_steps(script: &mut Script) {
-    script.topic(TOPIC, 1, INFINITE_RETENTION);
+    script.create_topic(TOPIC, 1, INFINITE_RETENTION);
     // Offsets 0-11, three per batch.
     (0..4).for_each(|_| append(script, TOPIC, 0, plain_batch(3)));
     // Set the group configs well before the groups are used, because the coordinator sees config changes only after a
@@ -48,12 +48,12 @@ pub(crate) fn share_group_steps(script: &mut Script) {
     (1..=2).for_each(|v| set_offset_reset(script, &format!("shares-v{v}"), Some("earliest")));
     rejected_join_steps(script);
     (1..=2).for_each(|v| member_lifecycle_steps(script, v));
-    script.step_all_versions("unknown", |_| describe(&["absent"]));
-    script.step_all_versions("empty-name", |_| describe(&[""]));
-    script.step_all_versions("classic", |_| describe(&["simple-v7"]));
-    script.step_all_versions("none", |_| describe(&[]));
-    offsets(script);
-    states(script);
+    script.step_all_versions("unknown", |_| share_group_describe_request(&["absent"]));
+    script.step_all_versions("empty-name", |_| share_group_describe_request(&[""]));
+    script.step_all_versions("classic", |_| share_group_describe_request(&["simple-v7"]));
+    script.step_all_versions("none", |_| share_group_describe_request(&[]));
+    share_offset_steps(script);
+    share_state_steps(script);
     (1..=2).for_each(|v| set_offset_reset(script, &format!("shares-v{v}"), None));
 }
 
@@ -85,7 +85,7 @@ fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> ShareGroup
     }
 }
 
-fn entry(group: &str) -> ShareGroupHeartbeatRequest<'static> {
+fn first_heartbeat_request(group: &str) -> ShareGroupHeartbeatRequest<'static> {
     ShareGroupHeartbeatRequest {
         subscribed_topic_names: Some(vec![TOPIC.into()]),
         ..heartbeat_request(group, MEMBER, 0)
@@ -93,8 +93,8 @@ fn entry(group: &str) -> ShareGroupHeartbeatRequest<'static> {
 }
 
 fn rejected_join_steps(script: &mut Script) {
-    type Change = fn(&mut ShareGroupHeartbeatRequest<'static>);
-    let changes: [(&str, Change); 10] = [
+    type HeartbeatMutation = fn(&mut ShareGroupHeartbeatRequest<'static>);
+    let changes: [(&str, HeartbeatMutation); 10] = [
         ("empty-group", |request| request.group_id = "".into()),
         ("blank-group", |request| request.group_id = " ".into()),
         ("empty-member", |request| request.member_id = "".into()),
@@ -108,7 +108,7 @@ fn rejected_join_steps(script: &mut Script) {
     ];
     for (label, change) in changes {
         script.step_all_versions(label, |_| {
-            let mut request = entry("shares-refused");
+            let mut request = first_heartbeat_request("shares-refused");
             change(&mut request);
             request
         });
@@ -121,7 +121,7 @@ fn join_group(script: &mut Script, group: &str) -> i32 {
     // Kafka's coordinator may be temporarily unavailable after rejecting a request.
     let is_moving = |code: i16| [14, 15, 16].contains(&code);
     while !has_all {
-        let request = if epoch == 0 { entry(group) } else { heartbeat_request(group, MEMBER, epoch) };
+        let request = if epoch == 0 { first_heartbeat_request(group) } else { heartbeat_request(group, MEMBER, epoch) };
         (epoch, has_all) = script.query(1, &request, |response| {
             assert!(response.error_code == 0 || is_moving(response.error_code), "{response:?}");
             let assignment = response.assignment.as_ref();
@@ -133,9 +133,9 @@ fn join_group(script: &mut Script, group: &str) -> i32 {
 }
 
 /// Builds a non-waiting fetch.
-fn fetch(script: &Script, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
+fn share_fetch_request(script: &Script, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
     let partition = FetchPartition::default();
-    let topic = FetchTopic { topic_id: script.id(TOPIC), partitions: vec![partition], ..FetchTopic::default() };
+    let topic = FetchTopic { topic_id: script.topic_id(TOPIC), partitions: vec![partition], ..FetchTopic::default() };
     ShareFetchRequest {
         group_id: Some(group.to_owned().into()),
         member_id: Some(MEMBER.into()),
@@ -150,7 +150,7 @@ fn fetch(script: &Script, group: &str, share_session_epoch: i32) -> ShareFetchRe
     }
 }
 
-fn records(response: &ShareFetchResponse<'_>) -> String {
+fn format_acquired_records(response: &ShareFetchResponse<'_>) -> String {
     let mut out = String::new();
     for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let Records::Bytes(bytes) = &partition.records else { continue };
@@ -174,7 +174,7 @@ fn ack_batch(first_offset: i64, last_offset: i64, acknowledge_types: &[i8]) -> A
     }
 }
 
-fn acknowledge(
+fn share_acknowledge_request(
     topic_id: Uuid,
     group: &str,
     epoch: i32,
@@ -200,15 +200,20 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
         script.step("later-epoch", 1, &heartbeat_request(&group, MEMBER, epoch + 7));
         script.step("unknown-member", 1, &heartbeat_request(&group, "nobody", epoch));
         script.step("unknown-group", 1, &heartbeat_request("absent", MEMBER, epoch));
-        script.step("described", 1, &describe(&[&group]));
-        script.step("share-described", 6, &described(&[&group]));
-        script.step("share-join", 9, &join(&group, ""));
+        script.step("described", 1, &share_group_describe_request(&[&group]));
+        script.step("share-described", 6, &describe_groups_request(&[&group]));
+        script.step("share-join", 9, &join_group_request(&group, ""));
     }
     rejected_fetch_steps(script, v, &group);
-    let patient = ShareFetchRequest { max_wait_ms: 30_000, min_bytes: 1, max_records: 4, ..fetch(script, &group, 0) };
-    script.step_with("first", v, &patient, records);
-    script.step_with("epoch-again", v, &fetch(script, &group, 0), records);
-    let id = script.id(TOPIC);
+    let patient = ShareFetchRequest {
+        max_wait_ms: 30_000,
+        min_bytes: 1,
+        max_records: 4,
+        ..share_fetch_request(script, &group, 0)
+    };
+    script.step_with("first", v, &patient, format_acquired_records);
+    script.step_with("epoch-again", v, &share_fetch_request(script, &group, 0), format_acquired_records);
+    let id = script.topic_id(TOPIC);
     let mut epoch = 0;
     let mut next = || {
         epoch += 1;
@@ -232,29 +237,29 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
         ("no-batches", vec![]),
     ];
     for (label, batches) in steps {
-        script.step(label, v, &acknowledge(id, &group, next(), batches));
+        script.step(label, v, &share_acknowledge_request(id, &group, next(), batches));
     }
-    script.step("unknown-topic", v, &acknowledge(Uuid(77), &group, next(), vec![ack_batch(6, 6, &[1])]));
-    let mut elsewhere = acknowledge(id, &group, next(), vec![ack_batch(6, 6, &[1])]);
+    script.step("unknown-topic", v, &share_acknowledge_request(Uuid(77), &group, next(), vec![ack_batch(6, 6, &[1])]));
+    let mut elsewhere = share_acknowledge_request(id, &group, next(), vec![ack_batch(6, 6, &[1])]);
     elsewhere.topics[0].partitions[0].partition_index = 9;
     script.step("unknown-partition", v, &elsewhere);
-    script.step("epoch-0", v, &acknowledge(id, &group, 0, vec![]));
-    script.step("wrong-epoch", v, &acknowledge(id, &group, 99, vec![]));
+    script.step("epoch-0", v, &share_acknowledge_request(id, &group, 0, vec![]));
+    script.step("wrong-epoch", v, &share_acknowledge_request(id, &group, 99, vec![]));
     if v == 2 {
         let renews = ShareAcknowledgeRequest {
             is_renew_ack: true,
-            ..acknowledge(id, &group, next(), vec![ack_batch(6, 6, &[4])])
+            ..share_acknowledge_request(id, &group, next(), vec![ack_batch(6, 6, &[4])])
         };
         script.step("renews", v, &renews);
     }
-    script.step_with("released", v, &fetch(script, &group, next()), records);
-    script.step_with("nothing-new", v, &fetch(script, &group, next()), records);
+    script.step_with("released", v, &share_fetch_request(script, &group, next()), format_acquired_records);
+    script.step_with("nothing-new", v, &share_fetch_request(script, &group, next()), format_acquired_records);
     piggybacked_ack_steps(script, v, &group, &mut epoch);
     leave_group_steps(script, v, &group);
 }
 
 fn piggybacked_ack_steps(script: &mut Script, v: i16, group: &str, epoch: &mut i32) {
-    let id = script.id(TOPIC);
+    let id = script.topic_id(TOPIC);
     let mut next = || {
         *epoch += 1;
         *epoch
@@ -268,12 +273,12 @@ fn piggybacked_ack_steps(script: &mut Script, v: i16, group: &str, epoch: &mut i
         });
         let partition = FetchPartition { acknowledgement_batches: batches.collect(), ..FetchPartition::default() };
         let topic = FetchTopic { topic_id: id, partitions: vec![partition], ..FetchTopic::default() };
-        ShareFetchRequest { topics: vec![topic], ..fetch(script, group, epoch) }
+        ShareFetchRequest { topics: vec![topic], ..share_fetch_request(script, group, epoch) }
     };
     let released = with_words(script, next(), vec![ack_batch(3, 3, &[1]), ack_batch(6, 8, &[2])]);
-    script.step_with("releases-and-fetches", v, &released, records);
+    script.step_with("releases-and-fetches", v, &released, format_acquired_records);
     let invalid = with_words(script, next(), vec![ack_batch(0, 0, &[1])]);
-    script.step_with("accepts-what-is-done-and-fetches", v, &invalid, records);
+    script.step_with("accepts-what-is-done-and-fetches", v, &invalid, format_acquired_records);
     if v == 2 {
         let renews =
             ShareFetchRequest { is_renew_ack: true, ..with_words(script, next(), vec![ack_batch(9, 9, &[4])]) };
@@ -283,31 +288,32 @@ fn piggybacked_ack_steps(script: &mut Script, v: i16, group: &str, epoch: &mut i
     }
     let forgets = ForgottenTopic { topic_id: id, partitions: vec![0], ..ForgottenTopic::default() };
     let epoch = if v == 2 { *epoch } else { next() };
-    let forgets = ShareFetchRequest { forgotten_topics_data: vec![forgets], ..fetch(script, group, epoch) };
-    script.step_with("forgets", v, &forgets, records);
+    let forgets =
+        ShareFetchRequest { forgotten_topics_data: vec![forgets], ..share_fetch_request(script, group, epoch) };
+    script.step_with("forgets", v, &forgets, format_acquired_records);
 }
 
 fn leave_group_steps(script: &mut Script, v: i16, group: &str) {
-    let id = script.id(TOPIC);
+    let id = script.topic_id(TOPIC);
     script.step(&format!("reads-v{v}"), 1, &describe_offsets_request(group, Some(&[(TOPIC, &[0, 5])])));
-    script.query(v, &acknowledge(id, group, -1, vec![]), |response| assert_eq!(response.error_code, 0));
-    script.step("ended", v, &acknowledge(id, group, -1, vec![]));
+    script.query(v, &share_acknowledge_request(id, group, -1, vec![]), |response| assert_eq!(response.error_code, 0));
+    script.step("ended", v, &share_acknowledge_request(id, group, -1, vec![]));
     let deletes =
         || DeleteGroupsRequest { groups_names: vec![group.to_owned().into()], ..DeleteGroupsRequest::default() };
     script.step(&format!("shares-v{v}-not-empty"), 2, &deletes());
-    script.step(&format!("shares-v{v}-not-empty"), 0, &alter(group, TOPIC, 3));
+    script.step(&format!("shares-v{v}-not-empty"), 0, &alter_offsets_request(group, TOPIC, 3));
     script.step(&format!("shares-v{v}-not-empty"), 0, &delete_offsets_request(group, TOPIC));
     script.step(&format!("leave-v{v}"), 1, &heartbeat_request(group, MEMBER, -1));
     script.step(&format!("leave-again-v{v}"), 1, &heartbeat_request(group, MEMBER, -1));
-    script.step(&format!("described-empty-v{v}"), 1, &describe(&[group]));
+    script.step(&format!("described-empty-v{v}"), 1, &share_group_describe_request(&[group]));
     if v == 2 {
         script.step(&format!("shares-v{v}-empty"), 2, &deletes());
     }
 }
 
 fn rejected_fetch_steps(script: &mut Script, v: i16, group: &str) {
-    type Change = fn(&mut ShareFetchRequest<'static>);
-    let changes: [(&str, Change); 9] = [
+    type HeartbeatMutation = fn(&mut ShareFetchRequest<'static>);
+    let changes: [(&str, HeartbeatMutation); 9] = [
         ("no-group", |request| request.group_id = None),
         ("no-member", |request| request.member_id = None),
         ("empty-member", |request| request.member_id = Some("".into())),
@@ -325,22 +331,28 @@ fn rejected_fetch_steps(script: &mut Script, v: i16, group: &str) {
         }),
     ];
     for (label, change) in changes {
-        let mut request = fetch(script, group, 0);
+        let mut request = share_fetch_request(script, group, 0);
         change(&mut request);
         script.step(label, v, &request);
     }
-    script.step("no-group", v, &ShareAcknowledgeRequest { group_id: None, ..acknowledge(Uuid(77), group, 1, vec![]) });
+    script.step(
+        "no-group",
+        v,
+        &ShareAcknowledgeRequest { group_id: None, ..share_acknowledge_request(Uuid(77), group, 1, vec![]) },
+    );
     script.step(
         "no-member",
         v,
-        &ShareAcknowledgeRequest { member_id: None, ..acknowledge(Uuid(77), group, 1, vec![]) },
+        &ShareAcknowledgeRequest { member_id: None, ..share_acknowledge_request(Uuid(77), group, 1, vec![]) },
     );
-    let unknown_member =
-        ShareAcknowledgeRequest { member_id: Some("nobody".into()), ..acknowledge(Uuid(77), group, 1, vec![]) };
+    let unknown_member = ShareAcknowledgeRequest {
+        member_id: Some("nobody".into()),
+        ..share_acknowledge_request(Uuid(77), group, 1, vec![])
+    };
     script.step("no-session", v, &unknown_member);
 }
 
-fn describe(groups: &[&str]) -> ShareGroupDescribeRequest<'static> {
+fn share_group_describe_request(groups: &[&str]) -> ShareGroupDescribeRequest<'static> {
     let group_ids = groups.iter().map(|group| (*group).to_owned().into()).collect();
     ShareGroupDescribeRequest { group_ids, ..ShareGroupDescribeRequest::default() }
 }
@@ -362,7 +374,7 @@ fn describe_offsets_request(
     DescribeShareGroupOffsetsRequest { groups: vec![group], ..DescribeShareGroupOffsetsRequest::default() }
 }
 
-fn alter(group: &str, topic: &str, start_offset: i64) -> AlterShareGroupOffsetsRequest<'static> {
+fn alter_offsets_request(group: &str, topic: &str, start_offset: i64) -> AlterShareGroupOffsetsRequest<'static> {
     let partition = AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() };
     let topic = AlterShareGroupOffsetsRequestTopic {
         topic_name: topic.to_owned().into(),
@@ -389,7 +401,7 @@ fn delete_offsets_request(group: &str, topic: &str) -> DeleteShareGroupOffsetsRe
 }
 
 /// Tests the share group offset APIs. By now `shares-v1` is empty and idle.
-fn offsets(script: &mut Script) {
+fn share_offset_steps(script: &mut Script) {
     let group = "shares-v1";
     script.step_all_versions("all", |_| describe_offsets_request(group, None));
     script.step_all_versions("named", |_| {
@@ -400,12 +412,12 @@ fn offsets(script: &mut Script) {
     script.step_all_versions("unknown-group-named", |_| describe_offsets_request("absent", Some(&[(TOPIC, &[0])])));
     script.step_all_versions("classic", |_| describe_offsets_request("simple-v7", None));
     script.step_all_versions("none", |_| DescribeShareGroupOffsetsRequest::default());
-    script.step_all_versions("altered", |_| alter(group, TOPIC, 7));
-    script.step_all_versions("of-an-unknown-topic", |_| alter(group, "no-such-topic", 7));
-    script.step_all_versions("of-a-classic-group", |_| alter("simple-v7", TOPIC, 7));
-    script.step_all_versions("empty-group", |_| alter("", TOPIC, 7));
+    script.step_all_versions("altered", |_| alter_offsets_request(group, TOPIC, 7));
+    script.step_all_versions("of-an-unknown-topic", |_| alter_offsets_request(group, "no-such-topic", 7));
+    script.step_all_versions("of-a-classic-group", |_| alter_offsets_request("simple-v7", TOPIC, 7));
+    script.step_all_versions("empty-group", |_| alter_offsets_request("", TOPIC, 7));
     script.step_all_versions("of-an-unknown-partition", |_| {
-        let mut request = alter(group, TOPIC, 7);
+        let mut request = alter_offsets_request(group, TOPIC, 7);
         request.topics[0].partitions[0].partition_index = 9;
         request
     });
@@ -422,7 +434,12 @@ fn offsets(script: &mut Script) {
 type WriteRequest = m::write_share_group_state_request::WriteShareGroupStateRequest<'static>;
 
 /// Builds a WriteShareGroupState request. `epochs` is the state epoch and the leader epoch.
-fn write(topic_id: Uuid, epochs: [i32; 2], start_offset: i64, batches: &[(i64, i64, i8, i16)]) -> WriteRequest {
+fn write_share_state_request(
+    topic_id: Uuid,
+    epochs: [i32; 2],
+    start_offset: i64,
+    batches: &[(i64, i64, i8, i16)],
+) -> WriteRequest {
     use m::write_share_group_state_request as r;
     let batches = batches.iter().map(|(first, last, state, count)| r::StateBatch {
         first_offset: *first,
@@ -445,8 +462,8 @@ fn write(topic_id: Uuid, epochs: [i32; 2], start_offset: i64, batches: &[(i64, i
 
 /// Tests the requests that brokers send to the share coordinator, using this run's topic ID and a group with no
 /// members.
-fn states(script: &mut Script) {
-    let id = script.id(TOPIC);
+fn share_state_steps(script: &mut Script) {
+    let id = script.topic_id(TOPIC);
     let key = format!("by-hand:{id}:0");
     let found = FindCoordinatorRequest { key_type: 2, coordinator_keys: vec![key.into()], ..Default::default() };
     while script.query(6, &found, |response| response.coordinators[0].error_code) != 0 {}
@@ -475,7 +492,7 @@ fn states(script: &mut Script) {
     };
     script.step_all_versions("before", |_| read(id, 0));
     script.step_all_versions("before", |_| summary(id, 0));
-    script.step_all_versions("before", |_| write(id, [1, 0], 0, &[]));
+    script.step_all_versions("before", |_| write_share_state_request(id, [1, 0], 0, &[]));
     script.step_all_versions("before", |_| delete(id));
     script.step_all_versions("begins", |_| initialize(id, 3, 5));
     script.step_all_versions("begins-again", |_| initialize(id, 3, 6));
@@ -486,11 +503,13 @@ fn states(script: &mut Script) {
     script.step_all_versions("of-no-topic", |_| delete(Uuid(77)));
     script.step_all_versions("begun", |_| read(id, 1));
     script.step_all_versions("older-leader", |_| read(id, 0));
-    script.step_all_versions("written", |_| write(id, [3, 1], 5, &[(5, 6, 2, 1), (7, 9, 0, 2), (10, 12, 4, 5)]));
-    script.step_all_versions("written-over", |_| write(id, [3, 1], 7, &[(8, 8, 2, 3)]));
-    script.step_all_versions("older-state", |_| write(id, [2, 1], 7, &[]));
-    script.step_all_versions("older-leader", |_| write(id, [3, 0], 7, &[]));
-    script.step_all_versions("newer-state", |_| write(id, [4, 1], 7, &[]));
+    script.step_all_versions("written", |_| {
+        write_share_state_request(id, [3, 1], 5, &[(5, 6, 2, 1), (7, 9, 0, 2), (10, 12, 4, 5)])
+    });
+    script.step_all_versions("written-over", |_| write_share_state_request(id, [3, 1], 7, &[(8, 8, 2, 3)]));
+    script.step_all_versions("older-state", |_| write_share_state_request(id, [2, 1], 7, &[]));
+    script.step_all_versions("older-leader", |_| write_share_state_request(id, [3, 0], 7, &[]));
+    script.step_all_versions("newer-state", |_| write_share_state_request(id, [4, 1], 7, &[]));
     script.step_all_versions("written", |_| read(id, 2));
     script.step_all_versions("written", |_| summary(id, 0));
     script.step_all_versions("unknown-partition", |_| summary(id, 9));

@@ -2,7 +2,7 @@
 //!
 //! Each group has one member and no initial rebalance delay, so that no response depends on timing.
 
-use crate::groups::{commit, described, join};
+use crate::groups::{describe_groups_request, join_group_request, offset_commit_request};
 use crate::script::Script;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::incremental_alter_configs_request::{
@@ -34,11 +34,11 @@ pub(crate) fn streams_groups(script: &mut Script) {
         member_lifecycle_steps(script, v);
         missing_topic_steps(script, v);
     }
-    script.step_all_versions("unknown", |_| describe(&["absent"]));
-    script.step_all_versions("empty-name", |_| describe(&[""]));
-    script.step_all_versions("classic", |_| describe(&["simple-v7"]));
-    script.step_all_versions("none", |_| describe(&[]));
-    script.step_all_versions("same-twice", |_| describe(&["absent", "absent"]));
+    script.step_all_versions("unknown", |_| streams_group_describe_request(&["absent"]));
+    script.step_all_versions("empty-name", |_| streams_group_describe_request(&[""]));
+    script.step_all_versions("classic", |_| streams_group_describe_request(&["simple-v7"]));
+    script.step_all_versions("none", |_| streams_group_describe_request(&[]));
+    script.step_all_versions("same-twice", |_| streams_group_describe_request(&["absent", "absent"]));
 }
 
 /// Disables the group's initial rebalance delay, so that its first member gets tasks immediately.
@@ -73,7 +73,10 @@ fn subtopology_reading(topic: &'static str) -> Subtopology<'static> {
 }
 
 /// Builds a member's first heartbeat.
-fn entry(group: &str, subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupHeartbeatRequest<'static> {
+fn first_heartbeat_request(
+    group: &str,
+    subtopologies: Vec<Subtopology<'static>>,
+) -> StreamsGroupHeartbeatRequest<'static> {
     StreamsGroupHeartbeatRequest {
         rebalance_timeout_ms: 30_000,
         endpoint_information_epoch: -1,
@@ -89,7 +92,7 @@ fn entry(group: &str, subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupH
 
 fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("streams-v{v}");
-    let enters = || entry(&group, vec![subtopology_reading(TOPIC)]);
+    let enters = || first_heartbeat_request(&group, vec![subtopology_reading(TOPIC)]);
     let owns = |subtopology: &'static str, partitions: &[i32], epoch: i32| {
         let tasks =
             TaskIds { subtopology_id: subtopology.into(), partitions: partitions.to_vec(), ..TaskIds::default() };
@@ -117,16 +120,16 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
         v,
         &StreamsGroupHeartbeatRequest { topology, ..heartbeat_request(&group, MEMBER, 2) },
     );
-    let mut changed = entry(
+    let mut changed = first_heartbeat_request(
         &group,
         vec![subtopology_reading(TOPIC), Subtopology { subtopology_id: "1".into(), ..subtopology_reading(TOPIC) }],
     );
     changed.member_id = "another".into();
     script.step("other-topology", v, &changed);
-    script.step("described", v, &describe(&[&group]));
+    script.step("described", v, &streams_group_describe_request(&[&group]));
     if v == 1 {
-        script.step("streams-described", 6, &described(&[&group]));
-        script.step("streams-join", 9, &join(&group, ""));
+        script.step("streams-described", 6, &describe_groups_request(&[&group]));
+        script.step("streams-join", 9, &join_group_request(&group, ""));
         let description_update = |group: &str| StreamsGroupTopologyDescriptionUpdateRequest {
             group_id: group.to_owned().into(),
             member_id: MEMBER.into(),
@@ -139,7 +142,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
         let request = OffsetCommitRequest {
             generation_id_or_member_epoch: epoch,
             member_id: MEMBER.into(),
-            ..commit(script, 9, &group, &[(0, 3)])
+            ..offset_commit_request(script, 9, &group, &[(0, 3)])
         };
         script.step(&format!("streams-v{v}-epoch-{epoch}"), 9, &request);
     }
@@ -147,7 +150,7 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
     script.step(&format!("streams-v{v}-not-empty"), 2, &deletes());
     script.step("leave", v, &heartbeat_request(&group, MEMBER, -1));
     script.step("leave-again", v, &heartbeat_request(&group, MEMBER, -1));
-    script.step("described-empty", v, &describe(&[&group]));
+    script.step("described-empty", v, &streams_group_describe_request(&[&group]));
     script.step(&format!("streams-v{v}-empty"), 2, &deletes());
 }
 
@@ -155,8 +158,8 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
 /// application cannot run. The broker creates missing internal topics only after it has responded.
 fn missing_topic_steps(script: &mut Script, v: i16) {
     let group = format!("streams-lacks-v{v}");
-    script.step("source-missing", v, &entry(&group, vec![subtopology_reading("no-such-topic")]));
-    script.step("source-missing-described", v, &describe(&[&group]));
+    script.step("source-missing", v, &first_heartbeat_request(&group, vec![subtopology_reading("no-such-topic")]));
+    script.step("source-missing-described", v, &streams_group_describe_request(&[&group]));
     let info = |name: String| TopicInfo { name: name.into(), ..TopicInfo::default() };
     let writes =
         Subtopology { repartition_sink_topics: vec![format!("by-key-v{v}").into()], ..subtopology_reading(TOPIC) };
@@ -167,13 +170,13 @@ fn missing_topic_steps(script: &mut Script, v: i16) {
         ..Subtopology::default()
     };
     let makes = format!("streams-makes-v{v}");
-    script.step("internal-missing", v, &entry(&makes, vec![writes, counts]));
+    script.step("internal-missing", v, &first_heartbeat_request(&makes, vec![writes, counts]));
     script.query(v, &heartbeat_request(&makes, MEMBER, -1), |_| ());
 }
 
 fn rejected_join_steps(script: &mut Script) {
-    type Change = fn(&mut StreamsGroupHeartbeatRequest<'static>);
-    let changes: [(&str, Change); 12] = [
+    type HeartbeatMutation = fn(&mut StreamsGroupHeartbeatRequest<'static>);
+    let changes: [(&str, HeartbeatMutation); 12] = [
         ("empty-group", |request| request.group_id = "".into()),
         ("blank-member", |request| request.member_id = " ".into()),
         ("no-rebalance-timeout", |request| request.rebalance_timeout_ms = -1),
@@ -191,26 +194,29 @@ fn rejected_join_steps(script: &mut Script) {
     ];
     for (label, change) in changes {
         script.step_all_versions(label, |_| {
-            let mut request = entry("streams-refused", vec![subtopology_reading(TOPIC)]);
+            let mut request = first_heartbeat_request("streams-refused", vec![subtopology_reading(TOPIC)]);
             change(&mut request);
             request
         });
     }
     script.step_all_versions("topic-of-the-broker", |_| {
-        entry("streams-refused", vec![subtopology_reading("__consumer_offsets")])
+        first_heartbeat_request("streams-refused", vec![subtopology_reading("__consumer_offsets")])
     });
     script.step_all_versions("topic-without-a-name", |_| {
-        entry("streams-refused", vec![subtopology_reading("not a name")])
+        first_heartbeat_request("streams-refused", vec![subtopology_reading("not a name")])
     });
     script.step_all_versions("pattern", |_| {
-        entry(
+        first_heartbeat_request(
             "streams-refused",
             vec![Subtopology { source_topic_regex: vec!["t.*".into()], ..subtopology_reading(TOPIC) }],
         )
     });
     script.step_all_versions("changelog-with-a-size", |_| {
         let log = TopicInfo { name: "log".into(), partitions: 3, ..TopicInfo::default() };
-        entry("streams-refused", vec![Subtopology { state_changelog_topics: vec![log], ..subtopology_reading(TOPIC) }])
+        first_heartbeat_request(
+            "streams-refused",
+            vec![Subtopology { state_changelog_topics: vec![log], ..subtopology_reading(TOPIC) }],
+        )
     });
     script.step_all_versions("loop", |_| {
         let again = TopicInfo { name: "again".into(), ..TopicInfo::default() };
@@ -220,11 +226,11 @@ fn rejected_join_steps(script: &mut Script) {
             repartition_source_topics: vec![again],
             ..subtopology_reading(TOPIC)
         };
-        entry("streams-refused", vec![looped])
+        first_heartbeat_request("streams-refused", vec![looped])
     });
 }
 
-fn describe(groups: &[&str]) -> StreamsGroupDescribeRequest<'static> {
+fn streams_group_describe_request(groups: &[&str]) -> StreamsGroupDescribeRequest<'static> {
     let group_ids = groups.iter().map(|group| (*group).to_owned().into()).collect();
     StreamsGroupDescribeRequest { group_ids, ..StreamsGroupDescribeRequest::default() }
 }

@@ -7,7 +7,7 @@ use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRe
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 
 /// Runs the delegation token steps.
-pub(crate) fn tokens(script: &mut Script) {
+pub(crate) fn delegation_token_steps(script: &mut Script) {
     let hmac = || b"secret"[..].into();
     script.step_all_versions("anonymous", |_| CreateDelegationTokenRequest::default());
     script.step_versions("for-alice", 3..=3, |_| CreateDelegationTokenRequest {

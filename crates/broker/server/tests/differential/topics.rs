@@ -14,11 +14,11 @@ fn topic(name: impl Into<String>, num_partitions: i32, replication_factor: i16) 
     CreatableTopic { name: name.into().into(), num_partitions, replication_factor, ..CreatableTopic::default() }
 }
 
-fn create(topics: Vec<CreatableTopic<'static>>) -> CreateTopicsRequest<'static> {
+fn create_topics_request(topics: Vec<CreatableTopic<'static>>) -> CreateTopicsRequest<'static> {
     CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() }
 }
 
-fn assigned(name: impl Into<String>, replicas: &[(i32, &[i32])]) -> CreatableTopic<'static> {
+fn topic_with_assignments(name: impl Into<String>, replicas: &[(i32, &[i32])]) -> CreatableTopic<'static> {
     let assignments = replicas.iter().map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
         partition_index: *partition_index,
         broker_ids: broker_ids.to_vec(),
@@ -37,16 +37,16 @@ fn topic_with_configs(name: impl Into<String>, configs: &[(&str, Option<&str>)])
 }
 
 pub(crate) fn create_topics(script: &mut Script) {
-    script.step_all_versions("plain", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
-    script.step_all_versions("again", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("plain", |v| create_topics_request(vec![topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("again", |v| create_topics_request(vec![topic(format!("plain-v{v}"), 2, 1)]));
     script.step_all_versions("validate-only", |v| CreateTopicsRequest {
         validate_only: true,
-        ..create(vec![topic(format!("never-v{v}"), 3, 1), topic(format!("plain-v{v}"), 2, 1)])
+        ..create_topics_request(vec![topic(format!("never-v{v}"), 3, 1), topic(format!("plain-v{v}"), 2, 1)])
     });
-    script.step_all_versions("defaults", |v| create(vec![topic(format!("defaults-v{v}"), -1, -1)]));
-    script.step_all_versions("none", |_| create(vec![]));
+    script.step_all_versions("defaults", |v| create_topics_request(vec![topic(format!("defaults-v{v}"), -1, -1)]));
+    script.step_all_versions("none", |_| create_topics_request(vec![]));
     script.step_all_versions("twice-in-one-request", |v| {
-        create(vec![
+        create_topics_request(vec![
             topic(format!("twice-v{v}"), 1, 1),
             topic(format!("once-v{v}"), 1, 1),
             topic(format!("twice-v{v}"), 2, 1),
@@ -62,7 +62,9 @@ pub(crate) fn create_topics(script: &mut Script) {
         ("factor-max", 1, i16::MAX),
         ("factor-default", 1, -1),
     ] {
-        script.step_all_versions(label, |v| create(vec![topic(format!("{label}-v{v}"), partitions, factor)]));
+        script.step_all_versions(label, |v| {
+            create_topics_request(vec![topic(format!("{label}-v{v}"), partitions, factor)])
+        });
     }
     for (label, name) in [
         ("name-empty", String::new()),
@@ -78,27 +80,29 @@ pub(crate) fn create_topics(script: &mut Script) {
     ] {
         script.step_all_versions(label, |_| CreateTopicsRequest {
             validate_only: true,
-            ..create(vec![topic(name.clone(), 1, 1)])
+            ..create_topics_request(vec![topic(name.clone(), 1, 1)])
         });
     }
-    script.topic("col.lide", 1, &[]);
-    script.step_all_versions("name-collides", |_| create(vec![topic("col_lide", 1, 1)]));
+    script.create_topic("col.lide", 1, &[]);
+    script.step_all_versions("name-collides", |_| create_topics_request(vec![topic("col_lide", 1, 1)]));
     script.step_all_versions("names-collide-in-request", |v| {
-        create(vec![topic(format!("a.b-v{v}"), 1, 1), topic(format!("a_b-v{v}"), 1, 1)])
+        create_topics_request(vec![topic(format!("a.b-v{v}"), 1, 1), topic(format!("a_b-v{v}"), 1, 1)])
     });
     for timeout_ms in [0, -1] {
         script.step_versions(&format!("timeout-{timeout_ms}"), 7..=7, |v| CreateTopicsRequest {
             timeout_ms,
             validate_only: true,
-            ..create(vec![topic(format!("late-v{v}"), 1, 1)])
+            ..create_topics_request(vec![topic(format!("late-v{v}"), 1, 1)])
         });
     }
-    assignments(script);
+    assignment_steps(script);
     create_configs(script);
 }
 
-fn assignments(script: &mut Script) {
-    script.step_all_versions("assigned", |v| create(vec![assigned(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])]));
+fn assignment_steps(script: &mut Script) {
+    script.step_all_versions("assigned", |v| {
+        create_topics_request(vec![topic_with_assignments(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])])
+    });
     let invalid: [(&str, &[(i32, &[i32])]); 8] = [
         ("assigned-gap", &[(0, &[1]), (2, &[1])]),
         ("assigned-from-1", &[(1, &[1])]),
@@ -110,19 +114,27 @@ fn assignments(script: &mut Script) {
         ("assigned-uneven", &[(0, &[1]), (1, &[])]),
     ];
     for (label, replicas) in invalid {
-        script.step_all_versions(label, |v| create(vec![assigned(format!("{label}-v{v}"), replicas)]));
+        script.step_all_versions(label, |v| {
+            create_topics_request(vec![topic_with_assignments(format!("{label}-v{v}"), replicas)])
+        });
     }
     script.step_all_versions("assigned-and-counted", |v| {
-        create(vec![CreatableTopic { num_partitions: 1, ..assigned(format!("both-v{v}"), &[(0, &[1])]) }])
+        create_topics_request(vec![CreatableTopic {
+            num_partitions: 1,
+            ..topic_with_assignments(format!("both-v{v}"), &[(0, &[1])])
+        }])
     });
     script.step_all_versions("assigned-and-factor", |v| {
-        create(vec![CreatableTopic { replication_factor: 1, ..assigned(format!("both-v{v}"), &[(0, &[1])]) }])
+        create_topics_request(vec![CreatableTopic {
+            replication_factor: 1,
+            ..topic_with_assignments(format!("both-v{v}"), &[(0, &[1])])
+        }])
     });
 }
 
 fn create_configs(script: &mut Script) {
     script.step_all_versions("configs", |v| {
-        create(vec![topic_with_configs(
+        create_topics_request(vec![topic_with_configs(
             format!("configs-v{v}"),
             &[("retention.ms", Some("3600000")), ("cleanup.policy", Some("compact,delete"))],
         )])
@@ -143,14 +155,16 @@ fn create_configs(script: &mut Script) {
         ("config-lag-above-max", &[("min.compaction.lag.ms", Some("100")), ("max.compaction.lag.ms", Some("10"))]),
     ];
     for (label, configs) in invalid {
-        script.step_all_versions(label, |v| create(vec![topic_with_configs(format!("{label}-v{v}"), configs)]));
+        script.step_all_versions(label, |v| {
+            create_topics_request(vec![topic_with_configs(format!("{label}-v{v}"), configs)])
+        });
     }
     script.step_all_versions("config-padded", |v| {
-        create(vec![topic_with_configs(format!("padded-v{v}"), &[("retention.ms", Some(" 77 "))])])
+        create_topics_request(vec![topic_with_configs(format!("padded-v{v}"), &[("retention.ms", Some(" 77 "))])])
     });
 }
 
-fn delete(topic_names: Vec<String>) -> DeleteTopicsRequest<'static> {
+fn delete_topics_request(topic_names: Vec<String>) -> DeleteTopicsRequest<'static> {
     let topic_names = topic_names.into_iter().map(Into::into).collect();
     DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..DeleteTopicsRequest::default() }
 }
@@ -171,12 +185,12 @@ pub(crate) fn delete_topics(script: &mut Script) {
         if v >= 6 {
             delete_states(names.into_iter().map(|name| (Some(name), Uuid::ZERO)).collect())
         } else {
-            delete(names)
+            delete_topics_request(names)
         }
     };
     for v in 1..=6 {
-        script.topic(&format!("gone-v{v}"), 2, &[]);
-        script.topic(&format!("gone-too-v{v}"), 1, &[]);
+        script.create_topic(&format!("gone-v{v}"), 2, &[]);
+        script.create_topic(&format!("gone-too-v{v}"), 1, &[]);
     }
     script.step_all_versions("two", |v| {
         by_name(v, vec![format!("gone-v{v}"), format!("gone-too-v{v}"), "absent".into()])
@@ -186,19 +200,19 @@ pub(crate) fn delete_topics(script: &mut Script) {
     script.step_all_versions("invalid-name", |v| by_name(v, vec!["a b".into()]));
     script.step_all_versions("empty-name", |v| by_name(v, vec![String::new()]));
     for v in 1..=6 {
-        script.topic(&format!("doubled-v{v}"), 1, &[]);
+        script.create_topic(&format!("doubled-v{v}"), 1, &[]);
     }
     script.step_all_versions("twice-in-one-request", |v| {
         by_name(v, vec![format!("doubled-v{v}"), format!("doubled-v{v}")])
     });
-    let id = script.topic("by-id", 1, &[]);
+    let id = script.create_topic("by-id", 1, &[]);
     let unknown = Uuid(77);
     script.step("unknown-id", 6, &delete_states(vec![(None, unknown)]));
     script.step("zero-id", 6, &delete_states(vec![(None, Uuid::ZERO)]));
     script.step("name-and-id", 6, &delete_states(vec![(Some("by-id".into()), id)]));
     script.step("id-twice", 6, &delete_states(vec![(None, id), (None, id)]));
     script.step("id-and-its-name", 6, &delete_states(vec![(None, id), (Some("by-id".into()), Uuid::ZERO)]));
-    let id = script.topic("by-id-2", 1, &[]);
+    let id = script.create_topic("by-id-2", 1, &[]);
     script.step("by-id", 6, &delete_states(vec![(None, id)]));
     script.step("by-id-again", 6, &delete_states(vec![(None, id)]));
 }
@@ -224,7 +238,7 @@ fn create_partitions_request(topics: Vec<CreatePartitionsTopic<'static>>) -> Cre
 
 pub(crate) fn create_partitions(script: &mut Script) {
     for v in 0..=3 {
-        script.topic(&format!("grow-v{v}"), 2, &[]);
+        script.create_topic(&format!("grow-v{v}"), 2, &[]);
     }
     script.step_all_versions("validate-only", |v| CreatePartitionsRequest {
         validate_only: true,

@@ -25,23 +25,23 @@ use types::{ProducerEpoch, ProducerId};
 const TOPIC: &str = "transactions";
 
 /// A producer ID and epoch.
-type Producer = (i64, i16);
+type ProducerIdAndEpoch = (i64, i16);
 
-pub(crate) fn transactions(script: &mut Script) {
-    script.topic(TOPIC, 2, &[]);
-    init(script);
+pub(crate) fn transaction_steps(script: &mut Script) {
+    script.create_topic(TOPIC, 2, &[]);
+    init_producer_id_steps(script);
     add_partitions(script);
-    produce(script);
-    offsets(script);
-    end(script);
-    markers(script);
-    describe(script);
+    txn_produce_steps(script);
+    txn_offset_steps(script);
+    end_txn_steps(script);
+    txn_marker_steps(script);
+    describe_txn_steps(script);
 }
 
 fn init_producer_request(
     id: &str,
     timeout_ms: i32,
-    (producer_id, producer_epoch): Producer,
+    (producer_id, producer_epoch): ProducerIdAndEpoch,
 ) -> InitProducerIdRequest<'static> {
     InitProducerIdRequest {
         transactional_id: Some(id.to_owned().into()),
@@ -53,7 +53,7 @@ fn init_producer_request(
 }
 
 /// Initializes a producer for a transactional ID, retrying until its coordinator is available.
-fn init_producer(script: &mut Script, id: &str) -> Producer {
+fn init_producer(script: &mut Script, id: &str) -> ProducerIdAndEpoch {
     loop {
         let (code, producer) = script.query(4, &init_producer_request(id, 60_000, (-1, -1)), |response| {
             (response.error_code, (response.producer_id, response.producer_epoch))
@@ -64,7 +64,7 @@ fn init_producer(script: &mut Script, id: &str) -> Producer {
     }
 }
 
-fn init(script: &mut Script) {
+fn init_producer_id_steps(script: &mut Script) {
     init_producer(script, "first");
     script.step_all_versions("transactional", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
     script.step_all_versions("transactional-again", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
@@ -89,10 +89,10 @@ fn init(script: &mut Script) {
     }
 }
 
-fn adding(
+fn add_partitions_request(
     version: i16,
     id: &str,
-    (producer_id, producer_epoch): Producer,
+    (producer_id, producer_epoch): ProducerIdAndEpoch,
     topic: &str,
     partitions: &[i32],
     verify_only: bool,
@@ -126,9 +126,14 @@ fn add_partitions(script: &mut Script) {
     for version in 0..=5 {
         let id = format!("add-v{version}");
         let (producer, epoch) = init_producer(script, &id);
-        let mut step = |label: &str, producer: Producer, topic: &str, partitions: &[i32], verify_only: bool| {
-            script.step(label, version, &adding(version, &id, producer, topic, partitions, verify_only));
-        };
+        let mut step =
+            |label: &str, producer: ProducerIdAndEpoch, topic: &str, partitions: &[i32], verify_only: bool| {
+                script.step(
+                    label,
+                    version,
+                    &add_partitions_request(version, &id, producer, topic, partitions, verify_only),
+                );
+            };
         step("added", (producer, epoch), TOPIC, &[0], false);
         step("added-again", (producer, epoch), TOPIC, &[0], false);
         step("no-such-partition", (producer, epoch), TOPIC, &[1, 99], false);
@@ -138,12 +143,16 @@ fn add_partitions(script: &mut Script) {
         if version >= 4 {
             step("verified", (producer, epoch), TOPIC, &[0, 1], true);
         }
-        script.step("unknown-id", version, &adding(version, "nobody", (producer, epoch), TOPIC, &[0], false));
-        script.step("empty-id", version, &adding(version, "", (producer, epoch), TOPIC, &[0], false));
+        script.step(
+            "unknown-id",
+            version,
+            &add_partitions_request(version, "nobody", (producer, epoch), TOPIC, &[0], false),
+        );
+        script.step("empty-id", version, &add_partitions_request(version, "", (producer, epoch), TOPIC, &[0], false));
     }
 }
 
-fn produce_request(script: &Script, id: &str, producer: Producer, sequence: i32) -> ProduceRequest<'static> {
+fn produce_request(script: &Script, id: &str, producer: ProducerIdAndEpoch, sequence: i32) -> ProduceRequest<'static> {
     let options = BatchOptions {
         producer_id: ProducerId(producer.0),
         producer_epoch: ProducerEpoch(producer.1),
@@ -158,7 +167,7 @@ fn produce_request(script: &Script, id: &str, producer: Producer, sequence: i32)
     };
     let topic = TopicProduceData {
         name: TOPIC.into(),
-        topic_id: script.id(TOPIC),
+        topic_id: script.topic_id(TOPIC),
         partition_data: vec![data],
         ..TopicProduceData::default()
     };
@@ -171,13 +180,13 @@ fn produce_request(script: &Script, id: &str, producer: Producer, sequence: i32)
     }
 }
 
-fn produce(script: &mut Script) {
+fn txn_produce_steps(script: &mut Script) {
     for version in 3..=13 {
         let id = format!("produce-v{version}");
         let producer = init_producer(script, &id);
         if version < 12 {
             script.step("transaction-not-begun", version, &produce_request(script, &id, producer, 0));
-            let add = adding(0, &id, producer, TOPIC, &[1], false);
+            let add = add_partitions_request(0, &id, producer, TOPIC, &[1], false);
             assert_eq!(
                 script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
                     .partition_error_code),
@@ -193,7 +202,11 @@ fn produce(script: &mut Script) {
     }
 }
 
-fn end_txn_request(id: &str, (producer_id, producer_epoch): Producer, committed: bool) -> EndTxnRequest<'static> {
+fn end_txn_request(
+    id: &str,
+    (producer_id, producer_epoch): ProducerIdAndEpoch,
+    committed: bool,
+) -> EndTxnRequest<'static> {
     EndTxnRequest {
         transactional_id: id.to_owned().into(),
         producer_id,
@@ -215,12 +228,12 @@ fn wait_for_markers(script: &mut Script, id: &str) {
 }
 
 /// Aborts the transaction, so that later steps read a log with no open transaction.
-fn abort_txn(script: &mut Script, id: &str, producer: Producer) {
+fn abort_txn(script: &mut Script, id: &str, producer: ProducerIdAndEpoch) {
     assert_eq!(script.query(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
     wait_for_markers(script, id);
 }
 
-fn offsets(script: &mut Script) {
+fn txn_offset_steps(script: &mut Script) {
     for version in 0..=4 {
         let id = format!("add-offsets-v{version}");
         let (producer_id, producer_epoch) = init_producer(script, &id);
@@ -245,8 +258,8 @@ fn offsets(script: &mut Script) {
 fn commit_offsets(script: &mut Script, version: i16) {
     let id = format!("offsets-v{version}");
     let producer = init_producer(script, &id);
-    let topic_id = script.id(TOPIC);
-    let request = |topic: &str, partition_index, producer: Producer, generation| TxnOffsetCommitRequest {
+    let topic_id = script.topic_id(TOPIC);
+    let request = |topic: &str, partition_index, producer: ProducerIdAndEpoch, generation| TxnOffsetCommitRequest {
         transactional_id: id.clone().into(),
         group_id: "of-transactions".into(),
         producer_id: producer.0,
@@ -287,12 +300,12 @@ fn commit_offsets(script: &mut Script, version: i16) {
     script.step("over", version, &request(TOPIC, 0, producer, -1));
 }
 
-fn end(script: &mut Script) {
+fn end_txn_steps(script: &mut Script) {
     for version in 0..=5 {
         let id = format!("end-v{version}");
         let producer = init_producer(script, &id);
         script.step("commit-of-nothing", version, &end_txn_request(&id, producer, true));
-        let add = adding(0, &id, producer, TOPIC, &[0], false);
+        let add = add_partitions_request(0, &id, producer, TOPIC, &[0], false);
         assert_eq!(
             script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
                 .partition_error_code),
@@ -312,7 +325,7 @@ fn end(script: &mut Script) {
     }
 }
 
-fn markers(script: &mut Script) {
+fn txn_marker_steps(script: &mut Script) {
     let marker = |topic: &str, transaction_result, coordinator_epoch| WritableTxnMarker {
         producer_id: 4_000_000,
         topics: vec![WritableTxnMarkerTopic {
@@ -331,9 +344,9 @@ fn markers(script: &mut Script) {
     script.step_all_versions("none", |_| request(Vec::new()));
 }
 
-fn describe(script: &mut Script) {
+fn describe_txn_steps(script: &mut Script) {
     let producer = init_producer(script, "described");
-    let add = adding(0, "described", producer, TOPIC, &[0], false);
+    let add = add_partitions_request(0, "described", producer, TOPIC, &[0], false);
     assert_eq!(script.query(0, &add, |response| response.results_by_topic_v3_and_below.len()), 1);
     let request = |ids: &[&str]| DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).to_owned().into()).collect(),

@@ -12,7 +12,7 @@ use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 const SHA_256: i8 = 1;
 const SHA_512: i8 = 2;
 
-fn set(users: &[(&'static str, i8, i32)]) -> AlterUserScramCredentialsRequest<'static> {
+fn upsert_credentials_request(users: &[(&'static str, i8, i32)]) -> AlterUserScramCredentialsRequest<'static> {
     let upsertion = |(name, mechanism, iterations): &(&'static str, i8, i32)| ScramCredentialUpsertion {
         name: (*name).into(),
         mechanism: *mechanism,
@@ -27,7 +27,7 @@ fn set(users: &[(&'static str, i8, i32)]) -> AlterUserScramCredentialsRequest<'s
     }
 }
 
-fn delete(users: &[(&'static str, i8)]) -> AlterUserScramCredentialsRequest<'static> {
+fn delete_credentials_request(users: &[(&'static str, i8)]) -> AlterUserScramCredentialsRequest<'static> {
     let deletion = |(name, mechanism): &(&'static str, i8)| ScramCredentialDeletion {
         name: (*name).into(),
         mechanism: *mechanism,
@@ -39,7 +39,7 @@ fn delete(users: &[(&'static str, i8)]) -> AlterUserScramCredentialsRequest<'sta
     }
 }
 
-fn describe(users: &[&'static str]) -> DescribeUserScramCredentialsRequest<'static> {
+fn describe_credentials_request(users: &[&'static str]) -> DescribeUserScramCredentialsRequest<'static> {
     let named = |name: &&'static str| UserName { name: (*name).into(), ..UserName::default() };
     DescribeUserScramCredentialsRequest {
         users: Some(users.iter().map(named).collect()),
@@ -48,7 +48,7 @@ fn describe(users: &[&'static str]) -> DescribeUserScramCredentialsRequest<'stat
 }
 
 /// Runs the SASL and SCRAM steps.
-pub(crate) fn users(script: &mut Script) {
+pub(crate) fn sasl_and_scram_steps(script: &mut Script) {
     let handshake = |mechanism: &'static str| SaslHandshakeRequest { mechanism: mechanism.into() };
     script.step_all_versions("plain", |_| handshake("PLAIN"));
     script.step_all_versions("unknown", |_| handshake("NONE"));
@@ -57,24 +57,30 @@ pub(crate) fn users(script: &mut Script) {
         ..SaslAuthenticateRequest::default()
     });
 
-    script.step_all_versions("nobody", |_| set(&[]));
-    script.step_all_versions("one", |_| set(&[("alice", SHA_256, 4096)]));
-    script.step_all_versions("again", |_| set(&[("alice", SHA_256, 8192)]));
-    script.step_all_versions("two-users", |_| set(&[("bob", SHA_256, 4096), ("carol", SHA_512, 16384)]));
-    script.step_all_versions("one-user-twice", |_| set(&[("dave", SHA_256, 4096), ("dave", SHA_512, 4096)]));
-    script.step_all_versions("too-few-rounds", |_| set(&[("dave", SHA_256, 4095)]));
-    script.step_all_versions("too-many-rounds", |_| set(&[("dave", SHA_512, 16385)]));
-    script.step_all_versions("unknown-mechanism", |_| set(&[("dave", 0, 4096)]));
-    script.step_all_versions("no-name", |_| set(&[("", SHA_256, 4096)]));
+    script.step_all_versions("nobody", |_| upsert_credentials_request(&[]));
+    script.step_all_versions("one", |_| upsert_credentials_request(&[("alice", SHA_256, 4096)]));
+    script.step_all_versions("again", |_| upsert_credentials_request(&[("alice", SHA_256, 8192)]));
+    script.step_all_versions("two-users", |_| {
+        upsert_credentials_request(&[("bob", SHA_256, 4096), ("carol", SHA_512, 16384)])
+    });
+    script.step_all_versions("one-user-twice", |_| {
+        upsert_credentials_request(&[("dave", SHA_256, 4096), ("dave", SHA_512, 4096)])
+    });
+    script.step_all_versions("too-few-rounds", |_| upsert_credentials_request(&[("dave", SHA_256, 4095)]));
+    script.step_all_versions("too-many-rounds", |_| upsert_credentials_request(&[("dave", SHA_512, 16385)]));
+    script.step_all_versions("unknown-mechanism", |_| upsert_credentials_request(&[("dave", 0, 4096)]));
+    script.step_all_versions("no-name", |_| upsert_credentials_request(&[("", SHA_256, 4096)]));
 
     script.step_all_versions("all", |_| DescribeUserScramCredentialsRequest::default());
-    script.step_all_versions("nobody", |_| describe(&[]));
-    script.step_all_versions("one", |_| describe(&["alice"]));
-    script.step_all_versions("missing", |_| describe(&["dave"]));
-    script.step_all_versions("twice", |_| describe(&["bob", "bob"]));
+    script.step_all_versions("nobody", |_| describe_credentials_request(&[]));
+    script.step_all_versions("one", |_| describe_credentials_request(&["alice"]));
+    script.step_all_versions("missing", |_| describe_credentials_request(&["dave"]));
+    script.step_all_versions("twice", |_| describe_credentials_request(&["bob", "bob"]));
 
-    script.step_all_versions("delete", |_| delete(&[("bob", SHA_256)]));
-    script.step_all_versions("delete-missing", |_| delete(&[("bob", SHA_256)]));
-    script.step_all_versions("delete-other-mechanism", |_| delete(&[("carol", SHA_256)]));
-    script.step_all_versions("delete-two-of-one", |_| delete(&[("alice", SHA_256), ("alice", SHA_512)]));
+    script.step_all_versions("delete", |_| delete_credentials_request(&[("bob", SHA_256)]));
+    script.step_all_versions("delete-missing", |_| delete_credentials_request(&[("bob", SHA_256)]));
+    script.step_all_versions("delete-other-mechanism", |_| delete_credentials_request(&[("carol", SHA_256)]));
+    script.step_all_versions("delete-two-of-one", |_| {
+        delete_credentials_request(&[("alice", SHA_256), ("alice", SHA_512)])
+    });
 }

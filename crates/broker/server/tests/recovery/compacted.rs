@@ -2,7 +2,7 @@
 
 use super::*;
 
-const CHECKPOINT: &str = "/d1/cleaner-offset-checkpoint";
+const CLEANER_CHECKPOINT_PATH: &str = "/d1/cleaner-offset-checkpoint";
 
 /// Returns a cleanly shut down log directory with a topic that has offsets 0 and 2. The middle segment, at offset 1, is
 /// empty.
@@ -10,7 +10,7 @@ fn disk_with_empty_segment() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     stop(fixture);
     let file = |base: i64, suffix: &str| PathBuf::from(format!("/d1/t-0/{base:020}.{suffix}"));
@@ -37,7 +37,8 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
         let disk = disk_with_empty_segment();
         if let Some(offset) = compacted_to {
             let checkpoint = format!("0\n1\nt 0 {offset}\n");
-            disk.replace_atomically(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("the write should succeed");
+            disk.replace_atomically(Path::new(CLEANER_CHECKPOINT_PATH), checkpoint.as_bytes())
+                .expect("the write should succeed");
         }
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
         assert_eq!(fixture.produce("t", 1, -1), [outcome], "compacted to {compacted_to:?}");
@@ -52,12 +53,15 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = disk_with_empty_segment();
-    disk.replace_atomically(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("the write should succeed");
+    disk.replace_atomically(Path::new(CLEANER_CHECKPOINT_PATH), b"0\n2\nt 0 2\nother 0 7\n")
+        .expect("the write should succeed");
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    fixture.delete("t");
-    fixture.create("t", 1);
-    let checkpoint =
-        disk.read(Path::new(CHECKPOINT)).expect("the read should succeed").expect("the checkpoint should exist");
+    fixture.delete_topic("t");
+    fixture.create_topic("t", 1);
+    let checkpoint = disk
+        .read(Path::new(CLEANER_CHECKPOINT_PATH))
+        .expect("the read should succeed")
+        .expect("the checkpoint should exist");
     assert_eq!(String::from_utf8_lossy(&checkpoint), "0\n0\n", "entries of both deleted topics should be dropped");
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);

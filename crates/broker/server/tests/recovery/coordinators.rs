@@ -30,15 +30,15 @@ async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
-    fixture.create("t", 1);
-    fixture.create("__consumer_offsets", 1);
+    fixture.create_topic("t", 1);
+    fixture.create_topic("__consumer_offsets", 1);
     fixture.node.step_coordinators();
     fixture.commit_offset(5);
     assert_eq!(fixture.committed_offset(), 5);
 
     // From here on, the coordinator thread does not run.
-    fixture.delete("t");
-    fixture.create("t", 1);
+    fixture.delete_topic("t");
+    fixture.create_topic("t", 1);
     assert_eq!(fixture.committed_offset(), -1, "a consumer would skip five records of the new topic");
     fixture.commit_offset(2);
     fixture.node.step_coordinators();

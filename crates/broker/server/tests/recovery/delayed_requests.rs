@@ -27,7 +27,7 @@ fn start_with_acked_record() -> SteppedNodeFixture {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, 1), [0]);
     fixture
 }
@@ -39,7 +39,7 @@ fn list_offsets(timestamp: i64) -> ListOffsetsRequest<'static> {
 }
 
 /// Builds a fetch from the start of each topic's first partition that waits up to `max_wait_ms` for one byte.
-fn fetch(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
+fn fetch_from_start_request(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
     let topics = topics.iter().map(|topic| FetchTopic {
         topic: (*topic).into(),
         partitions: vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }],
@@ -98,7 +98,8 @@ async fn records_acked_with_acks_1_can_be_deleted() {
 #[tokio::test]
 async fn fetch_with_no_wait_returns_records_acked_with_acks_1() {
     let mut fixture = start_with_acked_record();
-    let bytes = fixture.send(11, &fetch(&["t"], 0), |response| response.responses[0].partitions[0].records.len());
+    let bytes = fixture
+        .send(11, &fetch_from_start_request(&["t"], 0), |response| response.responses[0].partitions[0].records.len());
     assert!(bytes > 0, "the fetch should return the acknowledged record");
 }
 
@@ -107,25 +108,28 @@ async fn fetch_with_no_wait_returns_records_acked_with_acks_1() {
 #[tokio::test]
 async fn deleted_topic_does_not_end_fetch_wait_early() {
     let mut fixture = start_with_acked_record();
-    fixture.create("idle", 1);
-    fixture.delete("t");
-    assert!(fixture.stays_pending(11, &fetch(&["idle"], 500)));
-    assert!(fixture.stays_pending(11, &fetch(&["t", "idle"], 500)));
-    assert!(!fixture.stays_pending(11, &fetch(&["t"], 500)), "a fetch of only a deleted topic should not wait");
-    assert!(!fixture.stays_pending(11, &fetch(&["t", "idle"], 0)));
+    fixture.create_topic("idle", 1);
+    fixture.delete_topic("t");
+    assert!(fixture.stays_pending(11, &fetch_from_start_request(&["idle"], 500)));
+    assert!(fixture.stays_pending(11, &fetch_from_start_request(&["t", "idle"], 500)));
+    assert!(
+        !fixture.stays_pending(11, &fetch_from_start_request(&["t"], 500)),
+        "a fetch of only a deleted topic should not wait"
+    );
+    assert!(!fixture.stays_pending(11, &fetch_from_start_request(&["t", "idle"], 0)));
 }
 
 /// Regression test: a Java consumer of a deleted topic fetched 600 times a second.
 #[tokio::test]
 async fn fetch_session_reports_deleted_topic_once_and_then_waits() {
     let mut fixture = start_with_acked_record();
-    fixture.delete("t");
-    let full_fetch = FetchRequest { session_epoch: 0, ..fetch(&["t"], 500) };
+    fixture.delete_topic("t");
+    let full_fetch = FetchRequest { session_epoch: 0, ..fetch_from_start_request(&["t"], 500) };
     let session_id = fixture.send(11, &full_fetch, |response| {
         assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
         response.session_id
     });
-    let again = FetchRequest { session_id, session_epoch: 1, ..fetch(&[], 500) };
+    let again = FetchRequest { session_id, session_epoch: 1, ..fetch_from_start_request(&[], 500) };
     assert!(session_id != 0 && fixture.stays_pending(11, &again));
 }
 

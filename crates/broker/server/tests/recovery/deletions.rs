@@ -10,7 +10,7 @@ use std::sync::Weak;
 
 const DELAY_MS: u64 = 5_000;
 /// Record size in bytes. Large enough that a response containing one is sent from the file.
-const RECORD: usize = 20_000;
+const RECORD_BYTES: usize = 20_000;
 
 /// A disk that tracks open files.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl FileTrackingDisk {
 
     /// Returns the number of entries pending deletion in the log directory and the partition's directory.
     fn pending_deletions(&self, partition: &str) -> usize {
-        let names = |dir: &Path| self.inner.names(dir).unwrap_or_default();
+        let names = |dir: &Path| self.inner.list_names(dir).unwrap_or_default();
         let all = names(Path::new("/d1")).into_iter().chain(names(&Path::new("/d1").join(partition)));
         all.filter(|(name, _)| name.ends_with("-delete") || name.ends_with(".deleted")).count()
     }
@@ -61,7 +61,7 @@ impl FileTrackingDisk {
 fn start_with_segments(disk: &Arc<FileTrackingDisk>) -> SteppedNodeFixture {
     let bounded = FileLimitedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
     let mut fixture = SteppedNodeFixture::start(Arc::new(bounded), &["/d1"]);
-    let mut request = creation("t", 1);
+    let mut request = create_topic_request("t", 1);
     request.topics[0].configs = [("segment.bytes", "1048576"), ("file.delete.delay.ms", &DELAY_MS.to_string())]
         .map(|(name, value)| CreatableTopicConfig {
             name: name.to_owned().into(),
@@ -70,22 +70,27 @@ fn start_with_segments(disk: &Arc<FileTrackingDisk>) -> SteppedNodeFixture {
         })
         .to_vec();
     assert_eq!(fixture.send(7, &request, |response| response.topics[0].error_code), 0);
-    fixture.commit();
+    fixture.run_group_commits();
     for _ in 0..200 {
-        assert_eq!(send(&mut fixture, -1, -1, 1_790_000_000_000), (0, fixture.offset_ranges("t")[0].1 - 1));
+        assert_eq!(produce_record(&mut fixture, -1, -1, 1_790_000_000_000), (0, fixture.offset_ranges("t")[0].1 - 1));
     }
     fixture
 }
 
 /// Produces a record and returns its error code and offset.
-pub(super) fn send(fixture: &mut SteppedNodeFixture, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
+pub(super) fn produce_record(
+    fixture: &mut SteppedNodeFixture,
+    producer_id: i64,
+    base_sequence: i32,
+    dated: i64,
+) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: types::ProducerId(producer_id),
         producer_epoch: types::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),
         base_sequence,
         ..BatchOptions::default()
     });
-    builder.append(&NewRecord { timestamp: Timestamp(dated), value: Some(&[7; RECORD]), ..NewRecord::default() });
+    builder.append(&NewRecord { timestamp: Timestamp(dated), value: Some(&[7; RECORD_BYTES]), ..NewRecord::default() });
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
@@ -96,7 +101,7 @@ pub(super) fn send(fixture: &mut SteppedNodeFixture, producer_id: i64, base_sequ
 }
 
 /// Returns an unsent Fetch response, simulating a slow consumer.
-fn fetch(fixture: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingResponse {
+fn fetch_unsent_response(fixture: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingResponse {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };
@@ -116,16 +121,16 @@ fn is_readable(file: &dyn SendFile) -> bool {
 async fn deleted_topic_files_are_removed_after_delete_delay_even_while_being_read() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
-    let slow = fetch(&mut fixture, 0);
+    let slow = fetch_unsent_response(&mut fixture, 0);
     assert!(disk.open_file_count("t-0") > 1);
-    fixture.delete("t");
-    fixture.wait(DELAY_MS - 100);
+    fixture.delete_topic("t");
+    fixture.advance_millis(DELAY_MS - 100);
     assert_eq!(
         (disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)),
         (1, true),
         "the file should stay readable until the delay expires"
     );
-    fixture.wait(100);
+    fixture.advance_millis(100);
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
     assert!(!is_readable(&*slow.files[0].file));
 }
@@ -135,15 +140,15 @@ async fn segments_of_deleted_records_are_removed_after_file_delete_delay() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
     let (end, open) = (fixture.offset_ranges("t")[0].1, disk.open_file_count("t-0"));
-    let slow = fetch(&mut fixture, 0);
+    let slow = fetch_unsent_response(&mut fixture, 0);
     assert!(fixture.delete_records("t", end - 1).is_ready());
     assert!(disk.pending_deletions("t-0") > 0 && is_readable(&*slow.files[0].file));
-    fixture.wait(DELAY_MS);
+    fixture.advance_millis(DELAY_MS);
     assert_eq!((disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)), (0, false));
     assert!(disk.open_file_count("t-0") < open && disk.open_file_count("t-0") <= 1);
     // Delete all remaining records too.
     assert!(fixture.delete_records("t", end).is_ready());
-    assert_eq!(send(&mut fixture, -1, -1, 0), (0, end));
+    assert_eq!(produce_record(&mut fixture, -1, -1, 0), (0, end));
 }
 
 /// When the disk is full, the node rejects producers and advises deleting data. Deleted files must then be removed
@@ -152,18 +157,18 @@ async fn segments_of_deleted_records_are_removed_after_file_delete_delay() {
 async fn deleted_files_without_readers_are_removed_immediately_when_disk_is_full() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
-    let slow = fetch(&mut fixture, 0);
+    let slow = fetch_unsent_response(&mut fixture, 0);
     disk.is_full.store(true, Ordering::Relaxed);
-    fixture.wait(100);
-    fixture.delete("t");
-    fixture.wait(100);
+    fixture.advance_millis(100);
+    fixture.delete_topic("t");
+    fixture.advance_millis(100);
     assert_eq!(
         (disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)),
         (1, true),
         "a file that is being read should be kept"
     );
     drop(slow);
-    fixture.wait(100);
+    fixture.advance_millis(100);
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
 }
 
@@ -175,10 +180,10 @@ async fn retry_with_old_timestamps_is_deduplicated_after_housekeeping() {
     let mut fixture = start_with_segments(&disk);
     let day = 86_400_000;
     for (producer_id, dated) in [(7, 1_000), (8, 1_790_000_000_000 - 2 * day)] {
-        let first = send(&mut fixture, producer_id, 0, dated);
+        let first = produce_record(&mut fixture, producer_id, 0, dated);
         assert_eq!(first.0, 0);
-        fixture.wait(600_000);
-        fixture.wait(600_000);
-        assert_eq!(send(&mut fixture, producer_id, 0, dated), first, "producer {producer_id}");
+        fixture.advance_millis(600_000);
+        fixture.advance_millis(600_000);
+        assert_eq!(produce_record(&mut fixture, producer_id, 0, dated), first, "producer {producer_id}");
     }
 }

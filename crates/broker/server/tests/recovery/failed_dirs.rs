@@ -15,16 +15,16 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 fn start_with_two_dirs(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
     format(disk, &DIRS);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS);
-    fixture.create("t", PARTITIONS);
+    fixture.create_topic("t", PARTITIONS);
     assert_eq!(fixture.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
-    fixture.wait(1);
+    fixture.advance_millis(1);
     let on_second: Vec<bool> = (0..PARTITIONS).map(|index| has_partition_dir(disk, "/d2", "t", index)).collect();
     assert!(on_second.contains(&true) && on_second.contains(&false), "{on_second:?}");
     (fixture, on_second)
 }
 
 fn has_partition_dir(disk: &dyn Disk, dir: &str, topic: &str, index: i32) -> bool {
-    disk.list(&Path::new(dir).join(format!("{topic}-{index}"))).is_ok()
+    disk.list_entries(&Path::new(dir).join(format!("{topic}-{index}"))).is_ok()
 }
 
 pub(super) fn stop(fixture: SteppedNodeFixture) {
@@ -113,9 +113,9 @@ async fn vanished_log_dir_goes_offline_and_is_not_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, on_second) = start_with_two_dirs(&disk);
     disk.remove_file(Path::new("/d2/meta.properties")).expect("the file should be removed");
-    fixture.create("new", PARTITIONS);
+    fixture.create_topic("new", PARTITIONS);
     assert!((0..PARTITIONS).all(|index| !has_partition_dir(&disk, "/d2", "new", index)));
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     assert_eq!(dir_codes(&mut fixture), [("/d1".to_owned(), 0), ("/d2".to_owned(), STORAGE_ERROR)]);
     assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&on_second));
     for (code, is_lost) in fixture.produce("t", PARTITIONS, -1).into_iter().zip(&on_second) {
@@ -140,8 +140,12 @@ async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_
         };
         let (breakable, repair) = damage.inject(&disk, "/d2");
         let mut fixture = SteppedNodeFixture::start_seeded(Arc::clone(&breakable) as Arc<dyn Disk>, &DIRS, 6);
-        assert_eq!(fixture.node.failed(), None, "{damage:?}: the node should keep running on the remaining log dir");
-        fixture.wait(2_000);
+        assert_eq!(
+            fixture.node.failure_reason(),
+            None,
+            "{damage:?}: the node should keep running on the remaining log dir"
+        );
+        fixture.advance_millis(2_000);
         assert_eq!(dir_codes(&mut fixture), [("/d1".to_owned(), 0), ("/d2".to_owned(), STORAGE_ERROR)], "{damage:?}");
         assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&on_second), "{damage:?}, clean: {clean}");
         for (code, is_lost) in fixture.produce("t", PARTITIONS, -1).into_iter().zip(&on_second) {
@@ -151,10 +155,10 @@ async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_
             has_partition_dir(&disk, "/d1", "t", *index) && has_partition_dir(&disk, "/d2", "t", *index)
         });
         assert_eq!(recreated.count(), 0, "{damage:?}");
-        fixture.create("new", PARTITIONS);
+        fixture.create_topic("new", PARTITIONS);
         assert_eq!(fixture.produce("new", PARTITIONS, -1), [0; PARTITIONS as usize], "{damage:?}");
         assert!((0..PARTITIONS).all(|index| has_partition_dir(&disk, "/d1", "new", index)), "{damage:?}");
-        fixture.wait(2_000);
+        fixture.advance_millis(2_000);
         stop(fixture);
         repair();
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &DIRS);
@@ -181,14 +185,14 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     let breakable = breakable_disk(&disk, "");
     breakable.fail_writes.store(true, Ordering::Relaxed);
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &DIRS);
-    fixture.create("t", PARTITIONS);
-    fixture.wait(1);
+    fixture.create_topic("t", PARTITIONS);
+    fixture.advance_millis(1);
     assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&[false; PARTITIONS as usize]));
     let on_second: Vec<bool> = (0..PARTITIONS).map(|index| has_partition_dir(&disk, "/d2", "t", index)).collect();
     let expected: Vec<i16> = on_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
     assert_eq!(fixture.produce("t", PARTITIONS, -1), expected);
     // The controller is notified on the next housekeeping tick, without waiting for the next heartbeat.
-    fixture.wait(1);
+    fixture.advance_millis(1);
     assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&on_second));
     assert_eq!(
         fixture.produce("t", PARTITIONS, -1),
@@ -258,11 +262,14 @@ fn healthz_and_metrics_report_log_dir_that_failed_at_startup() {
     let environment = Environment { disk: breakable, network: Network::Sockets, ..Environment::real() };
     let node = Node::start(config, environment).expect("the node should start");
     let metrics = node.metrics_addr().expect("the node should have a metrics listener");
-    assert_eq!(get(metrics, "/healthz").expect("the metrics listener should respond").1, "offline log dirs: /d2\n");
-    assert_eq!(get(metrics, "/readyz").expect("the metrics listener should respond").1, "ready\n");
-    let (_, metrics) = get(metrics, "/metrics").expect("the metrics listener should respond");
+    assert_eq!(
+        http_get(metrics, "/healthz").expect("the metrics listener should respond").1,
+        "offline log dirs: /d2\n"
+    );
+    assert_eq!(http_get(metrics, "/readyz").expect("the metrics listener should respond").1, "ready\n");
+    let (_, metrics) = http_get(metrics, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_offline_log_dirs 1\n"), "{metrics}");
-    assert_eq!(node.failed(), None);
+    assert_eq!(node.failure_reason(), None);
     node.shutdown().expect("the node should stop cleanly");
     assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("the read should succeed").is_some());
     assert!(disk.read(Path::new("/d2/.kafka_cleanshutdown")).expect("the read should succeed").is_none());

@@ -2,7 +2,7 @@
 //! This applies whether the later sync uses another file descriptor, another kind of sync or another thread. The test
 //! disk behaves like Linux: it reports an error once and then treats the affected pages as written.
 
-use super::{DEADLINE, ManualClock, SteppedNodeFixture, config, environment, format};
+use super::{EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, config, environment, format};
 use network::Reply;
 use partition_log::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
@@ -41,7 +41,7 @@ async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush(
             let disk = FaultyMemDisk::new(seed);
             format(&disk, &["/d1"]);
             let mut fixture = start_fixture(&disk, &[("log.flush.offset.checkpoint.interval.ms", flush_interval)]);
-            fixture.create("t", 5);
+            fixture.create_topic("t", 5);
             assert_eq!(
                 fixture.produce("t", 5, -1),
                 [0; 5],
@@ -56,7 +56,7 @@ async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush(
             fixture.node.run_housekeeping();
             fixture.node.finish_commit(0);
             fixture.node.publish_metadata();
-            fixture.commit();
+            fixture.run_group_commits();
             drop(fixture);
             let end = log_end_after_power_loss(&disk);
             assert!(end.is_some_and(|end| end >= 1), "{flush_interval}, seed {seed}: {end:?}");
@@ -71,7 +71,7 @@ async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
         let disk = FaultyMemDisk::new(seed);
         format(&disk, &["/d1"]);
         let mut fixture = start_fixture(&disk, &[]);
-        fixture.create("t", 1);
+        fixture.create_topic("t", 1);
         assert_eq!(fixture.produce("t", 1, 1), [0]);
         fixture.clock.advance(1_000);
         assert!(fixture.node.begin_commit(0));
@@ -97,8 +97,8 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
         let disk = FaultyMemDisk::new(seed);
         format(&disk, &["/d1"]);
         let mut fixture = start_fixture(&disk, &[]);
-        fixture.create("t", 1);
-        fixture.wait(1_000);
+        fixture.create_topic("t", 1);
+        fixture.advance_millis(1_000);
         let topic =
             CreatableTopic { name: "u".into(), num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
@@ -115,7 +115,7 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
         fixture.node.run_housekeeping();
         fixture.node.finish_commit(0);
         fixture.node.publish_metadata();
-        assert!(fixture.node.failed().is_some());
+        assert!(fixture.node.failure_reason().is_some());
         drop((pending, fixture));
         assert_eq!(self::start_fixture(&disk.crash(), &[]).offset_ranges("t"), [(0, 0)], "seed {seed}");
     }
@@ -125,12 +125,12 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
 #[derive(Debug)]
 struct SlowFlushDisk {
     inner: FaultyMemDisk,
-    state: Mutex<Flush>,
+    state: Mutex<FlushState>,
     state_changed: Condvar,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flush {
+enum FlushState {
     Idle,
     /// The next sync will block.
     Armed,
@@ -140,15 +140,15 @@ enum Flush {
 }
 
 impl SlowFlushDisk {
-    fn set(&self, state: Flush) {
+    fn set_state(&self, state: FlushState) {
         *self.state.lock().expect("the lock should not be poisoned") = state;
         self.state_changed.notify_all();
     }
 
-    fn wait_for(&self, expected: Flush) {
+    fn wait_for(&self, expected: FlushState) {
         let waited = self.state_changed.wait_timeout_while(
             self.state.lock().expect("the lock should not be poisoned"),
-            DEADLINE,
+            EVENT_TIMEOUT,
             |state| *state != expected,
         );
         assert!(!waited.expect("the lock should not be poisoned").1.timed_out(), "never {expected:?}");
@@ -161,9 +161,9 @@ impl DiskWrapper for SlowFlushDisk {
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         let is_flush = std::thread::current().name() == Some("flusher-0");
-        if is_flush && *self.state.lock().expect("the lock should not be poisoned") == Flush::Armed {
-            self.set(Flush::Blocked);
-            self.wait_for(Flush::Failing);
+        if is_flush && *self.state.lock().expect("the lock should not be poisoned") == FlushState::Armed {
+            self.set_state(FlushState::Blocked);
+            self.wait_for(FlushState::Failing);
             self.inner.inject(DiskFault::Sync, 0);
         }
         self.inner.sync_filesystem(path)
@@ -209,8 +209,11 @@ fn is_thread_alive_after(name: &str, deadline: Duration) -> bool {
 fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let disk = FaultyMemDisk::new(3);
     format(&disk, &["/d1"]);
-    let slow_disk =
-        Arc::new(SlowFlushDisk { inner: disk.clone(), state: Mutex::new(Flush::Idle), state_changed: Condvar::new() });
+    let slow_disk = Arc::new(SlowFlushDisk {
+        inner: disk.clone(),
+        state: Mutex::new(FlushState::Idle),
+        state_changed: Condvar::new(),
+    });
     let shared = Arc::clone(&slow_disk) as Arc<dyn Disk>;
     let environment = Environment { disk: shared, network: Network::Sockets, ..Environment::real() };
     let node = Node::start(config(&["/d1"], &[]), environment).expect("the node should start");
@@ -226,19 +229,19 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
         (0..5).map(|index| PartitionProduceData { index, records: records.clone(), ..Default::default() }).collect();
     let data = TopicProduceData { name: "t".into(), partition_data, ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
-    slow_disk.set(Flush::Armed);
+    slow_disk.set_state(FlushState::Armed);
     let has_failed = send(&mut stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });
     assert!(!has_failed, "the records should be acknowledged through the write-ahead log");
     drop(stream);
-    slow_disk.wait_for(Flush::Blocked);
+    slow_disk.wait_for(FlushState::Blocked);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
         // The committer must stay alive until the flusher has finished. Otherwise no thread would be left to report a
         // failed flush.
         let outlives = is_thread_alive_after("committer-0", Duration::from_secs(2));
-        slow_disk.set(Flush::Failing);
+        slow_disk.set_state(FlushState::Failing);
         (outlives, stopping.join().expect("the shutdown thread should not panic"))
     });
     assert!(stopped.0 && stopped.1.is_err(), "{stopped:?}");

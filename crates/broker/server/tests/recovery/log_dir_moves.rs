@@ -1,6 +1,6 @@
 //! Replica moves between a node's log directories, with crashes at every point.
 
-use super::deletions::send;
+use super::deletions::produce_record;
 use super::{SteppedNodeFixture, config, directory_id, format};
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::messages::alter_replica_log_dirs_request::{
@@ -30,8 +30,11 @@ fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
 /// Returns the partition's directories, including those with suffixes.
 fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
     let list_dir = |dir: &&str| {
-        let names =
-            disk.list(Path::new(dir)).expect("the directory should be listed").into_iter().map(|entry| entry.name);
+        let names = disk
+            .list_entries(Path::new(dir))
+            .expect("the directory should be listed")
+            .into_iter()
+            .map(|entry| entry.name);
         names.filter(|name| name.starts_with("t-0")).map(|name| format!("{dir}/{name}")).collect::<Vec<_>>()
     };
     DIRS.iter().flat_map(list_dir).collect()
@@ -41,10 +44,10 @@ fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
 fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
     format(disk, &DIRS);
     let mut fixture = start(disk);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
     if fixture.delete_records("t", 2).is_pending() {
-        fixture.wait(2_000);
+        fixture.advance_millis(2_000);
     }
     assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
     let to = if partition_dirs(disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
@@ -55,7 +58,7 @@ fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
 /// Runs one step of the move and of all other background work.
 fn step_move(fixture: &mut SteppedNodeFixture) {
     fixture.node.move_replicas();
-    fixture.wait(25);
+    fixture.advance_millis(25);
 }
 
 #[tokio::test]
@@ -75,7 +78,7 @@ async fn replica_moves_between_log_dirs_during_writes() {
         assert!(written < 100, "the replica did not move: {:?}", partition_dirs(&disk));
         step_move(&mut fixture);
         if written > 20 {
-            fixture.wait(60_000);
+            fixture.advance_millis(60_000);
         }
     }
     assert_eq!(fixture.produce("t", 1, -1), [0]);
@@ -126,7 +129,7 @@ fn lose_power_at(at: u64) -> bool {
         assert!(steps < 200, "the move did not finish: {:?}", partition_dirs(&disk));
         step_move(&mut fixture);
         if steps > 20 {
-            fixture.wait(60_000);
+            fixture.advance_millis(60_000);
         }
     };
     drop(fixture);
@@ -142,8 +145,8 @@ fn lose_power_at(at: u64) -> bool {
     );
     assert_eq!(fixture.produce("t", 1, -1), [0], "power loss at {at}");
     // A leftover replica must not be mistaken for a later topic of the same name.
-    fixture.delete("t");
-    fixture.create("t", 1);
+    fixture.delete_topic("t");
+    fixture.create_topic("t", 1);
     assert_eq!(
         fixture.produce("t", 1, -1),
         [0],
@@ -167,10 +170,10 @@ async fn state_of_producers_whose_records_were_deleted_survives_crash_after_repl
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let mut fixture = start(&disk);
-    fixture.create("t", 1);
-    assert_eq!([7, 8].map(|producer| send(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    fixture.create_topic("t", 1);
+    assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
     if fixture.delete_records("t", 1).is_pending() {
-        fixture.wait(2_000);
+        fixture.advance_millis(2_000);
     }
     let to = if partition_dirs(&disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
     assert_eq!(request_move(&mut fixture, to), 0);
@@ -179,7 +182,7 @@ async fn state_of_producers_whose_records_were_deleted_survives_crash_after_repl
     let left = disk.crash();
     drop(fixture);
     let mut fixture = start(&left);
-    assert_eq!([7, 8].map(|producer| send(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
     assert_eq!(fixture.offset_ranges("t"), [(1, 2)]);
 }
 
@@ -188,17 +191,17 @@ fn start_with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &DIRS);
     let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
     let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     assert_eq!(request_move(&mut fixture, "/d2"), 0);
     (0..20).for_each(|_| step_move(&mut fixture));
-    fixture.wait(61_000);
+    fixture.advance_millis(61_000);
     assert_eq!(partition_dirs(disk), ["/d2/t-0"]);
     (0..40).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
     fixture
 }
 
 /// Returns the log directory that the metadata assigns to the replica.
-fn assigned(fixture: &SteppedNodeFixture) -> Uuid {
+fn assigned_dir_id(fixture: &SteppedNodeFixture) -> Uuid {
     let image = fixture.node.metadata();
     image
         .topics()
@@ -217,14 +220,14 @@ async fn log_dir_assignment_points_to_move_target_only_while_the_copy_is_complet
     assert_eq!(request_move(&mut fixture, "/d1"), 0);
     let steps = (0..100).take_while(|_| {
         step_move(&mut fixture);
-        assigned(&fixture) == directory_id(1)
+        assigned_dir_id(&fixture) == directory_id(1)
     });
     assert!((5..100).contains(&steps.count()), "each step should copy one segment");
     disk.inject(DiskFault::Write, 0);
     assert_ne!(fixture.produce("t", 1, -1), [0]);
     disk.clear_faults();
     (0..10).for_each(|_| step_move(&mut fixture));
-    assert_eq!(assigned(&fixture), directory_id(1));
+    assert_eq!(assigned_dir_id(&fixture), directory_id(1));
 }
 
 #[tokio::test]
@@ -240,6 +243,6 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
         assert_eq!(fixture.send(1, &request, |response| response.responses[0].error_code), 0);
         assert_eq!(request_move(&mut fixture, "/d1"), 0);
         (0..100).for_each(|_| step_move(&mut fixture));
-        assert_eq!(assigned(&fixture), directory_id(log_dir), "at {rate} bytes per second");
+        assert_eq!(assigned_dir_id(&fixture), directory_id(log_dir), "at {rate} bytes per second");
     }
 }

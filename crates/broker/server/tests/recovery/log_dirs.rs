@@ -32,7 +32,7 @@ fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFi
 }
 
 fn dir_exists(disk: &FaultyMemDisk, dir: &str) -> bool {
-    disk.list(Path::new(dir)).is_ok()
+    disk.list_entries(Path::new(dir)).is_ok()
 }
 
 /// Returns which partitions of `t` are in `dir`.
@@ -59,7 +59,7 @@ fn copy_dir(disk: &FaultyMemDisk, from: &str, to: &str) {
 /// Copies a directory and its files to another disk.
 fn copy_dir_to_disk(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
     other.create_dir(Path::new(to)).expect("the directory should be created");
-    for entry in disk.list(Path::new(from)).expect("the directory should be listed") {
+    for entry in disk.list_entries(Path::new(from)).expect("the directory should be listed") {
         let bytes = disk
             .read(&Path::new(from).join(&entry.name))
             .expect("the read should succeed")
@@ -75,7 +75,7 @@ fn copy_dir_to_disk(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to:
 fn start_with_four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
     format(disk, &["/d1", "/d2"]);
     let mut fixture = start(disk, &["/d1", "/d2"]);
-    fixture.create("t", 4);
+    fixture.create_topic("t", 4);
     (0..5).for_each(|_| assert_eq!(fixture.produce("t", 4, -1), [0; 4]));
     let in_second = partitions_in_dir(disk, "/d2", 4);
     assert_eq!(in_second.iter().filter(|second| **second).count(), 2);
@@ -91,7 +91,7 @@ async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let SteppedNodeFixture { node, connection: still_held, .. } = start(&disk, &["/d1"]);
     drop(node);
     let mut next = start(&disk, &["/d1"]);
-    next.create("t", 1);
+    next.create_topic("t", 1);
     drop(still_held);
     assert!(dir_exists(&disk, "/d1/t-0"));
 }
@@ -102,7 +102,7 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         let disk = FaultyMemDisk::new(1);
         let (mut fixture, in_second) = start_with_four_partitions(&disk);
         if controller_was_notified {
-            fixture.wait(2_000);
+            fixture.advance_millis(2_000);
         }
         drop(fixture);
         let mut disk = disk.crash();
@@ -118,13 +118,13 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
             assert_eq!(fixture.offset_ranges("t").len(), 2);
             let offline: Vec<bool> = offline_replicas(&mut fixture).iter().map(|count| *count == 1).collect();
             assert_eq!(offline, in_second);
-            fixture.create("another", 2);
+            fixture.create_topic("another", 2);
             assert_eq!(
                 fixture.produce("another", 2, -1),
                 [0, 0],
                 "new partitions should be created in the remaining log dir"
             );
-            fixture.delete("another");
+            fixture.delete_topic("another");
             drop(fixture);
             disk = disk.crash();
         }
@@ -143,12 +143,12 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
 async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, in_second) = start_with_four_partitions(&disk);
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     drop(fixture);
     let disk = disk.crash();
     let mut fixture = start_seeded(&disk, &["/d1"], 6);
-    fixture.delete("t");
-    fixture.create("t", 4);
+    fixture.delete_topic("t");
+    fixture.create_topic("t", 4);
     assert_eq!(fixture.produce("t", 4, -1), [0; 4]);
     drop(fixture);
     for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
@@ -156,7 +156,7 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
         let fixture = start(&disk, &order);
         assert_eq!(fixture.offset_ranges("t"), [(0, 1); 4], "{order:?}");
         let strays = disk
-            .names(Path::new("/d2"))
+            .list_names(Path::new("/d2"))
             .expect("the directory should be listed")
             .into_iter()
             .filter(|(name, _)| name.ends_with("-stray"));
@@ -190,13 +190,13 @@ async fn same_named_partition_directories_in_two_log_dirs_are_resolved_by_topic_
     format(&disk, &["/d1", "/d2"]);
     let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
-    fixture.create("x", 1);
-    fixture.create("t", 1);
+    fixture.create_topic("x", 1);
+    fixture.create_topic("t", 1);
     assert!(dir_exists(&disk, "/d2/t-0"));
     assert_eq!(fixture.produce("t", 1, -1), [0]);
-    fixture.delete("t");
-    fixture.delete("x");
-    fixture.create("t", 1);
+    fixture.delete_topic("t");
+    fixture.delete_topic("x");
+    fixture.create_topic("t", 1);
     assert!(
         dir_exists(&disk, "/d1/t-0") && dir_exists(&disk, "/d2/t-0"),
         "the old topic's directory should remain after the failed rename"
@@ -234,7 +234,7 @@ async fn duplicate_partition_directories_fail_startup_without_changes() {
 async fn metadata_is_updated_when_a_partition_is_moved_manually_to_another_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, in_second) = start_with_four_partitions(&disk);
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     drop(fixture);
     let disk = disk.crash();
     for (index, _) in in_second.iter().enumerate().filter(|(_, second)| **second) {
@@ -253,7 +253,7 @@ async fn metadata_is_updated_when_a_partition_is_moved_manually_to_another_log_d
 async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, in_second) = start_with_four_partitions(&disk);
-    fixture.wait(2_000);
+    fixture.advance_millis(2_000);
     drop(fixture);
     let disk = disk.crash();
     disk.remove_dir_all(Path::new("/d2")).expect("the directory should be removed");
@@ -271,14 +271,14 @@ async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     format(&disk, &["/d1", "/d2"]);
     let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
-    ["x", "t", "y", "z"].iter().for_each(|topic| fixture.create(topic, 1));
+    ["x", "t", "y", "z"].iter().for_each(|topic| fixture.create_topic(topic, 1));
     assert!(dir_exists(&disk, "/d2/t-0") && dir_exists(&disk, "/d2/z-0"));
-    fixture.delete("t");
-    fixture.commit();
+    fixture.delete_topic("t");
+    fixture.run_group_commits();
     assert_eq!(fixture.produce("z", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("y", 1, -1), [0]);
-    assert_eq!(fixture.node.failed(), None, "the node should keep running on the remaining log dir");
-    fixture.create("t", 1);
+    assert_eq!(fixture.node.failure_reason(), None, "the node should keep running on the remaining log dir");
+    fixture.create_topic("t", 1);
     assert!(dir_exists(&disk, "/d1/t-0"));
 }
 
@@ -287,13 +287,13 @@ async fn directory_blocking_a_new_partition_is_marked_stray() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = start(&disk, &["/d1"]);
-    fixture.create("x", 1);
+    fixture.create_topic("x", 1);
     (0..3).for_each(|_| assert_eq!(fixture.produce("x", 1, -1), [0]));
     copy_dir(&disk, "/d1/x-0", "/d1/t-0");
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);
-    let names = disk.names(Path::new("/d1")).expect("the directory should be listed");
+    let names = disk.list_names(Path::new("/d1")).expect("the directory should be listed");
     let stray = names
         .iter()
         .find(|(name, _)| name.starts_with("t-0.") && name.ends_with("-stray"))
@@ -321,11 +321,11 @@ async fn failed_partition_creation_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
-    ["x", "t"].iter().for_each(|topic| fixture.create(topic, 1));
-    fixture.commit();
+    ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
+    fixture.run_group_commits();
     assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("x", 1, -1), [0]);
-    ["y", "z"].iter().for_each(|topic| fixture.create(topic, 1));
+    ["y", "z"].iter().for_each(|topic| fixture.create_topic(topic, 1));
     assert!(
         dir_exists(&disk, "/d1/y-0") && dir_exists(&disk, "/d1/z-0"),
         "the second log dir should get no new partitions"
@@ -337,7 +337,7 @@ async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
-    ["x", "t"].iter().for_each(|topic| fixture.create(topic, 1));
+    ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
     assert!(dir_exists(&disk, "/d1/x-0") && !dir_exists(&disk, "/d2/t-0"));
     drop(fixture);
     let mut disk = disk.crash();
@@ -367,7 +367,7 @@ async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_b
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = start(&disk, &["/d1", "/d2"]);
-    fixture.create("t", 2);
+    fixture.create_topic("t", 2);
     super::failed_dirs::stop(fixture);
     // Simulate a topic that was committed during shutdown, too late to create its directories.
     let in_second = partitions_in_dir(&disk, "/d2", 2);
@@ -390,11 +390,11 @@ async fn partition_created_while_all_log_dirs_are_offline_works_once_they_return
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
-    fixture.create("t", 2);
+    fixture.create_topic("t", 2);
     assert_eq!(fixture.produce("t", 2, -1), [STORAGE_ERROR; 2]);
     let pending = fixture.start_create_topic("x", 2);
     fixture.node.step_quorum();
-    fixture.commit();
+    fixture.run_group_commits();
     drop((pending, fixture));
     drop(start_seeded(&disk, &["/d1"], 6));
     let mut fixture = start_seeded(&disk.crash(), &["/d1", "/d2"], 7);
@@ -407,7 +407,7 @@ async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = start(&disk, &["/d1", "/d2"]);
     let pending: Vec<_> = ["t", "x"].iter().map(|topic| fixture.start_create_topic(topic, 1)).collect();
-    fixture.commit();
+    fixture.run_group_commits();
     let in_first = ["/d1/t-0", "/d1/x-0"].map(|dir| dir_exists(&disk, dir));
     assert_ne!(in_first[0], in_first[1], "placement should count the first partition before its directory exists");
     assert!(dir_exists(&disk, "/d2/t-0") != dir_exists(&disk, "/d2/x-0"));
@@ -485,7 +485,7 @@ async fn metadata_only_log_dir_gets_no_partitions() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = start(&disk, &["/d2"]);
-    fixture.create("t", 4);
+    fixture.create_topic("t", 4);
     assert_eq!(fixture.produce("t", 4, -1), [0; 4]);
     assert_eq!(
         partitions_in_dir(&disk, "/d2", 4),

@@ -11,7 +11,7 @@ use thalweg_server::{Environment, SteppedNode};
 
 const METADATA_LOG_DIR: &str = "/d1/__cluster_metadata-0";
 /// Number of topics to create, a few seconds apart.
-const TOPICS: usize = 40;
+const TOPIC_COUNT: usize = 40;
 const CREATE_INTERVAL_MS: u64 = 3_000;
 /// Configs for frequent snapshots and segment rolls.
 const FREQUENT_SNAPSHOTS: [(&str, &str); 2] =
@@ -31,9 +31,9 @@ fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut fixture = start(&disk, retention).expect("the node should start");
-    for topic in 0..TOPICS {
-        fixture.create(&format!("t{topic}"), 1);
-        fixture.wait(CREATE_INTERVAL_MS);
+    for topic in 0..TOPIC_COUNT {
+        fixture.create_topic(&format!("t{topic}"), 1);
+        fixture.advance_millis(CREATE_INTERVAL_MS);
     }
     drop(fixture);
     disk.crash()
@@ -42,7 +42,7 @@ fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
 /// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
 fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
+    for (name, _) in disk.list_names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
         let snapshot = SnapshotId::parse(&name).filter(|id| *id != SnapshotId::BOOTSTRAP);
         if let Some((base, "log")) = parse_file_name(&name) {
             segments.push(base.0);
@@ -60,7 +60,7 @@ fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
 
 fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
     let fixture = start(disk, retention).expect("the node should start");
-    (0..TOPICS).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
+    (0..TOPIC_COUNT).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn size_retention_deletes_data_covered_by_newer_snapshots() {
 async fn missing_snapshot_for_trimmed_log_prevents_startup() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
     let disk = disk_with_all_topics(&ten_seconds);
-    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
+    for (name, _) in disk.list_names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
         if SnapshotId::parse(&name).is_some_and(|id| id != SnapshotId::BOOTSTRAP) {
             disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file should be removed");
         }

@@ -12,13 +12,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-const VERSION: i16 = 11;
+const PRODUCE_VERSION: i16 = 11;
 
 /// Starts a node with one written but uncommitted batch in `t-0`.
 fn setup(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    fixture.create("t", 1);
+    fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, 1), [0]);
     fixture
 }
@@ -28,13 +28,14 @@ fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
 }
 
 /// Sends a batch like the first one, and polls its response once as a connection would.
-fn send(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
+fn send_batch(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
-    let frame = encode_request(ProduceRequest::KEY, VERSION, 7, None, &request).expect("the request should encode");
+    let frame =
+        encode_request(ProduceRequest::KEY, PRODUCE_VERSION, 7, None, &request).expect("the request should encode");
     fixture.connection.set_pipelined(is_followed);
     let mut reply = fixture.connection.send_frame(&frame[4..]);
     if let Reply::Deferred(pending) = &mut reply {
@@ -54,8 +55,9 @@ fn poll_response(reply: Reply) -> (i16, i64) {
         other => panic!("{other:?}"),
     };
     let mut reader = Reader::new(&outgoing.bytes[4..]);
-    decode_response_header(&mut reader, ProduceRequest::KEY, VERSION).expect("the response header should decode");
-    let response = ProduceResponse::decode(&mut reader, VERSION).expect("the response should decode");
+    decode_response_header(&mut reader, ProduceRequest::KEY, PRODUCE_VERSION)
+        .expect("the response header should decode");
+    let response = ProduceResponse::decode(&mut reader, PRODUCE_VERSION).expect("the response should decode");
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
@@ -65,7 +67,7 @@ async fn buffered_batch_is_written_before_ack_even_if_the_next_request_never_arr
     let disk = FaultyMemDisk::new(1);
     let mut fixture = setup(&disk);
     let batch_bytes = segment_bytes(&disk);
-    let [first, second] = [(); 2].map(|()| send(&mut fixture, true));
+    let [first, second] = [(); 2].map(|()| send_batch(&mut fixture, true));
     assert_eq!(segment_bytes(&disk), batch_bytes, "both batches should still be buffered");
     assert_eq!(poll_response(first), (0, 1));
     assert_eq!(segment_bytes(&disk), 3 * batch_bytes);
@@ -81,9 +83,9 @@ async fn failed_shared_write_acknowledges_none_of_its_batches() {
             let disk = FaultyMemDisk::new(1);
             let mut fixture = setup(&disk);
             disk.inject(fault, 0);
-            let replies = [true, true, is_last_followed].map(|is_followed| send(&mut fixture, is_followed));
+            let replies = [true, true, is_last_followed].map(|is_followed| send_batch(&mut fixture, is_followed));
             assert_eq!(replies.map(poll_response), [(STORAGE_ERROR, -1); 3], "{fault:?}, {is_last_followed}");
-            fixture.wait(1);
+            fixture.advance_millis(1);
             assert!(fixture.node.partitions().iter().all(|view| view.is_offline));
         }
     }

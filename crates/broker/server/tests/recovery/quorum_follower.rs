@@ -23,17 +23,17 @@ use std::sync::{Arc, Mutex};
 use thalweg_server::{Environment, PeerConnections, SteppedNode};
 use types::{LeaderEpoch, Offset, Timestamp};
 
-const LEADER: i32 = 2;
+const LEADER_ID: i32 = 2;
 
 /// A scripted metadata quorum leader. It acts as the leader of the newest epoch in its log.
 #[derive(Debug, Default)]
-struct Leader {
+struct ScriptedLeader {
     log: Mutex<Vec<u8>>,
     high_watermark: AtomicI64,
     /// The epoch and offset of each fetch received.
     fetches: Mutex<Vec<(i32, i64)>>,
     /// Whether each heartbeat requested shutdown.
-    heartbeats: Mutex<Vec<bool>>,
+    heartbeat_shutdown_flags: Mutex<Vec<bool>>,
 }
 
 fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
@@ -46,15 +46,15 @@ fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
     batch.build()
 }
 
-impl Leader {
+impl ScriptedLeader {
     /// Replaces the log with batches given as (epoch, start offset, end offset).
-    fn write(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
+    fn replace_log(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
         *self.log.lock().expect("the lock should not be poisoned") =
             batches.iter().flat_map(|(epoch, from, to)| batch(*epoch, *from, *to)).collect();
         self.high_watermark.store(high_watermark, Ordering::Relaxed);
     }
 
-    fn fetch(&self, request: &FetchRequest<'_>) -> fetched::FetchResponse<'static> {
+    fn fetch_response(&self, request: &FetchRequest<'_>) -> fetched::FetchResponse<'static> {
         let log = self.log.lock().expect("the lock should not be poisoned").clone();
         let fetch = &request.topics[0].partitions[0];
         let (epoch, offset) = (fetch.last_fetched_epoch, fetch.fetch_offset);
@@ -69,7 +69,8 @@ impl Leader {
             high_watermark: self.high_watermark.load(Ordering::Relaxed),
             ..Default::default()
         };
-        (partition.current_leader.leader_id, partition.current_leader.leader_epoch) = (LEADER, newest.leader_epoch.0);
+        (partition.current_leader.leader_id, partition.current_leader.leader_epoch) =
+            (LEADER_ID, newest.leader_epoch.0);
         if diverges {
             (partition.diverging_epoch.epoch, partition.diverging_epoch.end_offset) = shared;
         } else if is_known {
@@ -81,29 +82,29 @@ impl Leader {
         fetched::FetchResponse { responses: vec![topic], ..Default::default() }
     }
 
-    fn vote(&self) -> voted::VoteResponse<'static> {
+    fn vote_response(&self) -> voted::VoteResponse<'static> {
         let log = self.log.lock().expect("the lock should not be poisoned");
         let newest =
             Batches::new(&log).last().expect("the log should not be empty").expect("the batch should decode").header;
-        let (leader_id, leader_epoch) = (LEADER, newest.leader_epoch.0);
+        let (leader_id, leader_epoch) = (LEADER_ID, newest.leader_epoch.0);
         let partition = voted::PartitionData { leader_id, leader_epoch, ..Default::default() };
         let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
         voted::VoteResponse { topics: vec![topic], ..Default::default() }
     }
 }
 
-impl PeerTransport for Leader {
+impl PeerTransport for ScriptedLeader {
     fn send(&self, _: &Address, request: PeerRequest, on_response: ResponseCallback) {
         let (mut reader, mut writer) = (Reader::new(&request.body), Writer::default());
         match request.key {
             ApiKey::Fetch => {
                 let fetch =
                     FetchRequest::decode(&mut reader, request.version).expect("the Fetch request should decode");
-                self.fetch(&fetch).encode(&mut writer, request.version).expect("the response should encode");
+                self.fetch_response(&fetch).encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::Vote => {
                 VoteRequest::decode(&mut reader, request.version).expect("the Vote request should decode");
-                self.vote().encode(&mut writer, request.version).expect("the response should encode");
+                self.vote_response().encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::ControllerRegistration => {
                 let response = ControllerRegistrationResponse::default();
@@ -116,7 +117,10 @@ impl PeerTransport for Leader {
             ApiKey::BrokerHeartbeat => {
                 let heartbeat =
                     BrokerHeartbeatRequest::decode(&mut reader, request.version).expect("the heartbeat should decode");
-                self.heartbeats.lock().expect("the lock should not be poisoned").push(heartbeat.want_shut_down);
+                self.heartbeat_shutdown_flags
+                    .lock()
+                    .expect("the lock should not be poisoned")
+                    .push(heartbeat.want_shut_down);
                 let (is_fenced, should_shut_down) = (heartbeat.want_shut_down, heartbeat.want_shut_down);
                 let response =
                     BrokerHeartbeatResponse { is_caught_up: true, is_fenced, should_shut_down, ..Default::default() };
@@ -177,7 +181,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock
 }
 
 /// Runs the quorum and syncs its log until the node fetches at `offset`. Returns that fetch's last fetched epoch.
-fn run_until_fetch_at(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: i64) -> i32 {
+fn run_until_fetch_at(node: &mut SteppedNode, leader: &ScriptedLeader, clock: &ManualClock, offset: i64) -> i32 {
     for _ in 0..2_000 {
         let fetch = leader.fetches.lock().expect("the lock should not be poisoned").last().copied();
         if let Some((epoch, _)) = fetch.filter(|(_, at)| *at == offset) {
@@ -212,8 +216,9 @@ fn formatted_disk() -> FaultyMemDisk {
 /// broker's process would then exit, but the broker would stay unfenced until its session expired.
 #[tokio::test]
 async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
-    let (disk, leader, clock) = (formatted_disk(), Arc::new(Leader::default()), Arc::new(ManualClock::default()));
-    leader.write(&[(1, 0, 9)], 9);
+    let (disk, leader, clock) =
+        (formatted_disk(), Arc::new(ScriptedLeader::default()), Arc::new(ManualClock::default()));
+    leader.replace_log(&[(1, 0, 9)], 9);
     let mut node = start(&disk, &leader, &clock);
     run_until_fetch_at(&mut node, &leader, &clock, 9);
     let live = |node: &mut SteppedNode, is_over: &dyn Fn(&SteppedNode) -> bool| {
@@ -225,11 +230,11 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
         steps.count()
     };
     assert!(live(&mut node, &SteppedNode::is_ready) < 500, "the node should become ready");
-    node.leave();
+    node.begin_controlled_shutdown();
     assert!(live(&mut node, &SteppedNode::can_stop) < 500, "the controller should allow the shutdown");
-    let heartbeat_count = leader.heartbeats.lock().expect("the lock should not be poisoned").len();
+    let heartbeat_count = leader.heartbeat_shutdown_flags.lock().expect("the lock should not be poisoned").len();
     live(&mut node, &|_| false);
-    let heartbeats = leader.heartbeats.lock().expect("the lock should not be poisoned");
+    let heartbeats = leader.heartbeat_shutdown_flags.lock().expect("the lock should not be poisoned");
     assert_eq!(heartbeats[heartbeat_count..], [false; 0], "another heartbeat could unfence the broker");
     assert_eq!(heartbeats.last(), Some(&true));
 }
@@ -240,14 +245,14 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
 #[tokio::test]
 async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     let disk = formatted_disk();
-    let (leader, clock) = (Arc::new(Leader::default()), Arc::new(ManualClock::default()));
-    leader.write(&[(1, 0, 4), (1, 4, 9)], 4);
+    let (leader, clock) = (Arc::new(ScriptedLeader::default()), Arc::new(ManualClock::default()));
+    leader.replace_log(&[(1, 0, 4), (1, 4, 9)], 4);
     let mut node = start(&disk, &leader, &clock);
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 9), 1);
     // The checkpoint now marks the whole log as flushed.
     clock.advance(5_000);
     node.run_housekeeping();
-    leader.write(&[(1, 0, 4), (3, 4, 12)], 12);
+    leader.replace_log(&[(1, 0, 4), (3, 4, 12)], 12);
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3);
     drop(node);
     let disk = disk.crash();
@@ -265,15 +270,15 @@ async fn leader_writes_deferred_records_before_resigning() {
     let is_elected = (0..2_000).any(|_| {
         clock.advance(10);
         node.step_quorum();
-        node.quorum().leader.0 == 1
+        node.quorum_status().leader.0 == 1
     });
     assert!(is_elected);
-    let before = node.quorum().log_end;
+    let before = node.quorum_status().log_end;
     // The heartbeat step registers the broker, but the registration record is not written yet, because only the quorum
     // thread writes it.
     node.run_housekeeping();
-    assert_eq!(node.quorum().log_end, before);
-    node.resign();
-    assert!(node.quorum().log_end > before);
-    assert_eq!(node.failed(), None);
+    assert_eq!(node.quorum_status().log_end, before);
+    node.resign_quorum_leadership();
+    assert!(node.quorum_status().log_end > before);
+    assert_eq!(node.failure_reason(), None);
 }

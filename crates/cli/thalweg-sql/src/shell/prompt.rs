@@ -108,10 +108,10 @@ pub(super) enum PromptInput {
 impl Prompt {
     pub(super) fn new() -> Result<Prompt, Failure> {
         let config = Config::builder().completion_type(CompletionType::List).history_ignore_space(true).build();
-        let mut editor = Editor::with_config(config).map_err(failed)?;
+        let mut editor = Editor::with_config(config).map_err(prompt_failure)?;
         let history_path = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
         if let Some(history_path) = history_path.as_ref().filter(|history_path| history_path.exists()) {
-            editor.load_history(history_path).map_err(failed)?;
+            editor.load_history(history_path).map_err(prompt_failure)?;
         }
         Ok(Prompt { editor, history_path })
     }
@@ -123,20 +123,20 @@ impl Prompt {
             Ok(text) => text,
             Err(ReadlineError::Interrupted) => return Ok(PromptInput::Canceled),
             Err(ReadlineError::Eof) => return Ok(PromptInput::End),
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(prompt_failure(error)),
         };
         if !text.trim().is_empty() {
-            self.editor.add_history_entry(text.trim_end()).map_err(failed)?;
+            self.editor.add_history_entry(text.trim_end()).map_err(prompt_failure)?;
             if let Some(history) = &self.history_path {
                 // Save immediately, because the terminal may be closed at any time.
-                self.editor.append_history(history).map_err(failed)?;
+                self.editor.append_history(history).map_err(prompt_failure)?;
             }
         }
         Ok(PromptInput::Text(text))
     }
 }
 
-fn failed(error: ReadlineError) -> Failure {
+fn prompt_failure(error: ReadlineError) -> Failure {
     Failure::msg(format!("the interactive prompt failed: {error}"))
 }
 

@@ -3,25 +3,25 @@
 use cli_common::options::Format;
 use cli_common::output::{Failure, sanitize};
 use sql_planner::{Type, Value};
-use sql_server::{Error, Sink};
+use sql_server::{Error, RowSink};
 use std::io::{self, Write};
 
 /// Number of rows sampled to determine column widths.
 const WIDTH_SAMPLE_ROWS: usize = 1000;
 
-pub(super) struct Rows<'a> {
+pub(super) struct RowPrinter<'a> {
     columns: &'a [(String, Type)],
     format: Format,
     /// Rows buffered until the column widths are known.
-    buffered: Vec<Vec<String>>,
+    buffered_rows: Vec<Vec<String>>,
     widths: Option<Vec<usize>>,
     out: String,
     count: usize,
 }
 
-impl<'a> Rows<'a> {
-    pub(super) fn new(columns: &'a [(String, Type)], format: Format) -> Rows<'a> {
-        Rows { columns, format, buffered: Vec::new(), widths: None, out: String::new(), count: 0 }
+impl<'a> RowPrinter<'a> {
+    pub(super) fn new(columns: &'a [(String, Type)], format: Format) -> RowPrinter<'a> {
+        RowPrinter { columns, format, buffered_rows: Vec::new(), widths: None, out: String::new(), count: 0 }
     }
 
     fn push_line(&mut self, cells: &[String]) {
@@ -35,7 +35,7 @@ impl<'a> Rows<'a> {
         self.out.push('\n');
     }
 
-    pub(super) fn end(&mut self) -> Result<(), Failure> {
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
         if self.count == 0 {
             cli_common::output::print_empty_notice(self.format, "no rows");
         }
@@ -44,9 +44,9 @@ impl<'a> Rows<'a> {
 
     /// Writes the buffered rows to stdout.
     fn write_buffered(&mut self) -> io::Result<()> {
-        if self.widths.is_none() && !self.buffered.is_empty() {
+        if self.widths.is_none() && !self.buffered_rows.is_empty() {
             let heads: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
-            let rows = std::mem::take(&mut self.buffered);
+            let rows = std::mem::take(&mut self.buffered_rows);
             let width = |at: usize| rows.iter().chain([&heads]).map(|row| row[at].chars().count()).max();
             self.widths = Some((0..heads.len()).map(|at| width(at).unwrap_or(0)).collect());
             self.push_line(&heads);
@@ -59,7 +59,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-impl Sink for Rows<'_> {
+impl RowSink for RowPrinter<'_> {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         self.count += 1;
         let cells = self.columns.iter().zip(row);
@@ -76,10 +76,10 @@ impl Sink for Rows<'_> {
                 .collect();
             match self.widths {
                 Some(_) => self.push_line(&cells),
-                None => self.buffered.push(cells),
+                None => self.buffered_rows.push(cells),
             }
         }
-        if self.buffered.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > 64 * 1024 {
+        if self.buffered_rows.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > 64 * 1024 {
             self.write_buffered().map_err(output_error)
         } else {
             Ok(())
@@ -90,7 +90,7 @@ impl Sink for Rows<'_> {
         self.write_buffered().map_err(output_error)
     }
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.count
     }
 }
@@ -102,7 +102,7 @@ fn output_error(error: io::Error) -> Error {
     }
 }
 
-/// Converts an error from a query that writes to [`Rows`] into a command failure. A disconnected output is treated as a
+/// Converts an error from a query that writes to [`RowPrinter`] into a command failure. A disconnected output is treated as a
 /// broken pipe.
 pub(super) fn to_failure(error: Error) -> Failure {
     if matches!(error, Error::Disconnected) { Failure::BrokenPipe } else { error.into() }

@@ -54,7 +54,7 @@ const TOPIC_PATTERN_HINT: &str = "pass the pattern in place of the topic name: `
 const ZOOKEEPER_HINT: &str =
     "ZooKeeper was removed in Kafka 4.0; specify a broker instead: `thalweg topic list --bootstrap HOST:PORT`";
 const GROUP_DESCRIBE_HINT: &str = "`thalweg group describe` shows members, offsets and state together";
-const ENTITY: &str =
+const ENTITY_HINT: &str =
     "specify the resource: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
 const HEALTH_HINT: &str = "`thalweg cluster health` lists every unhealthy partition and the cause";
 const KEY_SEPARATOR_HINT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
@@ -119,8 +119,8 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("group", "--members", GROUP_DESCRIBE_HINT),
     ("group", "--offsets", GROUP_DESCRIBE_HINT),
     ("group", "--state", GROUP_DESCRIBE_HINT),
-    ("config", "--entity-type", ENTITY),
-    ("config", "--entity-name", ENTITY),
+    ("config", "--entity-type", ENTITY_HINT),
+    ("config", "--entity-name", ENTITY_HINT),
     ("config", "--entity-default", "`thalweg config get --broker default`"),
     ("config", "--add-config", "`thalweg config set --topic NAME retention.ms=1000`"),
     ("config", "--delete-config", "`thalweg config set --topic NAME --unset retention.ms`"),

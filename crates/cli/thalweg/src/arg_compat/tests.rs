@@ -141,14 +141,14 @@ fn check_command(line: &str) {
 }
 
 /// Returns the text of the user guide page that maps Kafka's tools to `thalweg` commands.
-fn page() -> String {
+fn read_kafka_tools_page() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
     std::fs::read_to_string(path).expect("the page should exist")
 }
 
 #[test]
 fn every_command_on_the_kafka_tools_guide_page_parses() {
-    let page = page();
+    let page = read_kafka_tools_page();
     let quoted: Vec<&str> = page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
     let ours = quoted.iter().filter(|command| command.starts_with("thalweg ") && !command.contains("--help"));
     assert!(ours.clone().count() > 50);
@@ -162,7 +162,7 @@ fn every_command_on_the_kafka_tools_guide_page_parses() {
 /// Users coming from Kafka's tools never have to type more than before.
 #[test]
 fn no_command_is_longer_than_its_kafka_equivalent() {
-    for line in page().lines().filter(|line| line.starts_with("| `kafka-")) {
+    for line in read_kafka_tools_page().lines().filter(|line| line.starts_with("| `kafka-")) {
         let mut cells = line.split(" | ").map(|cell| cell.split('`').nth(1).unwrap_or_default());
         let (theirs, ours) = (cells.next().unwrap_or_default(), cells.next().unwrap_or_default());
         let needed = theirs.len() + " --bootstrap-server HOST:PORT".len();

@@ -6,7 +6,7 @@ mod why;
 use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use roles::PermissionArg;
@@ -28,7 +28,7 @@ pub(crate) enum AclCommand {
         #[command(flatten)]
         resources: ResourceArgs,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Allow a user to perform operations
     #[command(aliases = ["add", "grant"], after_help = examples!(
@@ -36,10 +36,10 @@ pub(crate) enum AclCommand {
         "thalweg acl allow alice produce --topic 'orders-*'",
         "thalweg acl allow '*' describe --topic '*' --host 10.0.0.0/8",
     ))]
-    Allow(Change),
+    Allow(AclChangeArgs),
     /// Deny operations to a user, overriding any allow
     #[command(after_help = examples!("thalweg acl deny alice write --topic orders"))]
-    Deny(Change),
+    Deny(AclChangeArgs),
     /// Remove allow or deny ACLs
     #[command(aliases = ["delete", "rm", "revoke"], after_help = examples!(
         "thalweg acl remove alice consume --topic rides --group billing",
@@ -54,7 +54,7 @@ pub(crate) enum AclCommand {
         #[command(flatten)]
         resources: ResourceArgs,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Check whether a user may perform an operation, and show the deciding ACL
     #[command(aliases = ["check", "explain"], after_help = examples!("thalweg acl why alice read --topic rides"))]
@@ -69,18 +69,18 @@ pub(crate) enum AclCommand {
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// List roles and their operations
     #[command(after_help = examples!("thalweg acl roles"))]
     Roles {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Change {
+pub(crate) struct AclChangeArgs {
     /// The user, or `*` for all users
     user: String,
     /// Operations, such as read,describe, or a role: consume, produce, observe, own, operate
@@ -92,7 +92,7 @@ pub(crate) struct Change {
     #[arg(long, value_name = "ADDRESS[/BITS]", default_value = "*")]
     host: String,
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
 }
 
 /// Resources. A name that ends with `*` matches by prefix.
@@ -130,11 +130,11 @@ impl ResourceArgs {
 }
 
 impl AclCommand {
-    pub(crate) fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
             AclCommand::List { connection, .. }
-            | AclCommand::Allow(Change { connection, .. })
-            | AclCommand::Deny(Change { connection, .. })
+            | AclCommand::Allow(AclChangeArgs { connection, .. })
+            | AclCommand::Deny(AclChangeArgs { connection, .. })
             | AclCommand::Remove { connection, .. }
             | AclCommand::Why { connection, .. }
             | AclCommand::Roles { connection } => connection,
@@ -151,28 +151,36 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     match command {
         AclCommand::List { user, resources, .. } => {
             let acls = admin.acls(&Filter::MATCH_ALL).await?;
-            list(acls, user.as_deref().map(principal).as_deref(), &resources.resources(), format)
+            print_acls(acls, user.as_deref().map(to_principal).as_deref(), &resources.resources(), format)
         }
-        AclCommand::Allow(change) => add(&admin, change, Permission::Allow).await,
-        AclCommand::Deny(change) => add(&admin, change, Permission::Deny).await,
+        AclCommand::Allow(change) => add_acls(&admin, change, Permission::Allow).await,
+        AclCommand::Deny(change) => add_acls(&admin, change, Permission::Deny).await,
         AclCommand::Remove { user, operations: permission_args, resources, .. } => {
-            remove(&admin, &principal(&user), &permission_args, &resources.resources(), format).await
+            remove_acls(&admin, &to_principal(&user), &permission_args, &resources.resources(), format).await
         }
         AclCommand::Why { user, operation: permission_args, resources, host, .. } => {
-            why::explain(&admin, &principal(&user), permission_args, &resources.resources(), host, format).await
+            why::explain_authorization(
+                &admin,
+                &to_principal(&user),
+                permission_args,
+                &resources.resources(),
+                host,
+                format,
+            )
+            .await
         }
         AclCommand::Roles { .. } => Ok(()),
     }
 }
 
 /// Expands a bare user name to a principal: `alice` becomes `User:alice`.
-fn principal(user: &str) -> String {
+fn to_principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
 
-async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<(), Failure> {
-    let Change { user, operations: permission_args, resources, host, connection } = change;
-    let principal = principal(&user);
+async fn add_acls(admin: &Admin, change: AclChangeArgs, permission: Permission) -> Result<(), Failure> {
+    let AclChangeArgs { user, operations: permission_args, resources, host, connection } = change;
+    let principal = to_principal(&user);
     let mut acls = BTreeSet::new();
     for (resource_type, name, pattern) in require_resources(resources.resources())? {
         for operation in permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(resource_type))
@@ -192,7 +200,7 @@ async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<()
         );
     }
     match connection.output {
-        Format::Json => output::json(&json!({ "added": acls.len() })),
+        Format::Json => output::print_json_line(&json!({ "added": acls.len() })),
         Format::Text => acls.iter().try_for_each(output::print_line),
     }
 }
@@ -204,7 +212,7 @@ fn require_resources(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResour
     Ok(resources)
 }
 
-async fn remove(
+async fn remove_acls(
     admin: &Admin,
     principal: &str,
     permission_args: &[PermissionArg],
@@ -237,7 +245,7 @@ async fn remove(
         removed.extend(admin.delete_acls(&filter).await?);
     }
     match format {
-        Format::Json => output::json(&json!({ "removed": removed.len() })),
+        Format::Json => output::print_json_line(&json!({ "removed": removed.len() })),
         Format::Text if removed.is_empty() => {
             output::print_empty_notice(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
             Ok(())
@@ -247,7 +255,12 @@ async fn remove(
 }
 
 /// Prints ACLs, merging those that differ only in their operation into one row.
-fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], format: Format) -> Result<(), Failure> {
+fn print_acls(
+    acls: Vec<Acl>,
+    user: Option<&str>,
+    resources: &[AclResourcePattern],
+    format: Format,
+) -> Result<(), Failure> {
     let matches_filter = |acl: &Acl| {
         user.is_none_or(|user| *acl.principal == *user)
             && (resources.is_empty()
@@ -260,7 +273,7 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
                         pattern,
                         ..Filter::MATCH_ALL
                     }
-                    .has(acl)
+                    .matches(acl)
                 }))
     };
     let mut rows: BTreeMap<_, BTreeSet<Operation>> = BTreeMap::new();
@@ -285,7 +298,7 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
         });
     if format == Format::Json {
         return formatted.into_iter().try_for_each(|(principal, permission, ops, resource, host)| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "principal": principal, "permission": permission.name(), "operations": ops, "resource": resource,
                 "host": host,
             }))
@@ -296,5 +309,5 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
             vec![principal.into(), permission.to_string(), ops, resource, host.into()]
         })
         .collect();
-    output::table(&["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"], &rows)
+    output::print_table(&["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"], &rows)
 }

@@ -1,6 +1,6 @@
 //! Command-line argument types. The commands are implemented in `cmd`.
 
-use crate::cmd::server::Server;
+use crate::cmd::server::ServerArgs;
 use clap::{Args as _, FromArgMatches, Parser, Subcommand};
 use cli_common::examples;
 use std::ffi::OsString;
@@ -19,35 +19,35 @@ impl Args {
     /// request or invalid arguments.
     pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
         let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
-        let matches = Server::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
-        Some(Args { command: Command::Server(Server::from_arg_matches(&matches).ok()?) })
+        let matches = ServerArgs::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
+        Some(Args { command: Command::Server(ServerArgs::from_arg_matches(&matches).ok()?) })
     }
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Run a node: broker and controller
-    Server(Server),
+    Server(ServerArgs),
     /// Create, list, describe, alter, trim and delete topics
     #[command(subcommand, visible_alias = "topics")]
-    Topic(crate::cmd::topic::Topic),
+    Topic(crate::cmd::topic::TopicCommand),
     /// Show and change configs of topics, brokers and groups
     #[command(subcommand, visible_alias = "configs")]
-    Config(crate::cmd::config::Config),
+    Config(crate::cmd::config::ConfigCommand),
     /// Send lines of text to a topic as records
-    Produce(crate::cmd::produce::Produce),
+    Produce(crate::cmd::produce::ProduceArgs),
     /// Read records from topics
     Consume(crate::cmd::consume::ConsumeArgs),
     Sql(cli_common::sql::ShellArgs),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand, visible_alias = "groups")]
-    Group(crate::cmd::group::Group),
+    Group(crate::cmd::group::GroupCommand),
     /// Reset a streams application
     #[command(subcommand)]
-    Streams(crate::cmd::streams::Streams),
+    Streams(crate::cmd::streams::StreamsCommand),
     /// List and describe transactions, and abort hanging ones
     #[command(subcommand, visible_alias = "txn", alias = "transactions")]
-    Transaction(crate::cmd::transaction::Transaction),
+    Transaction(crate::cmd::transaction::TransactionCommand),
     /// Manage ACLs and explain authorization decisions
     #[command(subcommand, visible_alias = "acls")]
     Acl(crate::cmd::acl::AclCommand),
@@ -56,21 +56,21 @@ pub(crate) enum Command {
     Quota(crate::cmd::quota::QuotaCommand),
     /// Create, list, renew and expire delegation tokens
     #[command(subcommand, visible_alias = "tokens")]
-    Token(crate::cmd::token::Token),
+    Token(crate::cmd::token::TokenCommand),
     /// Inspect a cluster and reassign replicas
     #[command(subcommand)]
-    Cluster(crate::cmd::cluster::Cluster),
+    Cluster(crate::cmd::cluster::ClusterCommand),
     /// Migrate a running Apache Kafka cluster node by node, or roll back
     Migrate(crate::cmd::migration::MigrationArgs),
     /// Create certificates for a cluster's nodes and users
     #[command(subcommand)]
-    Security(crate::cmd::security::Security),
+    Security(crate::cmd::security::SecurityCommand),
     /// Format, inspect and check log directories on this machine
     #[command(subcommand)]
-    Storage(crate::cmd::storage::Storage),
+    Storage(crate::cmd::storage::StorageCommand),
     /// Register, check and compare record schemas
     #[command(subcommand, visible_alias = "schemas")]
-    Schema(crate::cmd::schema::Schema),
+    Schema(crate::cmd::schema::SchemaCommand),
     /// Run a schema registry with Confluent's REST API, for any Kafka cluster
     SchemaRegistry(crate::cmd::services::SchemaRegistry),
     /// Run a REST proxy with Confluent's API, for any Kafka cluster

@@ -11,8 +11,8 @@ mod round_trip;
 use crate::cmd::produce::ProducerArgs;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
-use cli_common::output::{self, Failure, format_thousands, size};
+use cli_common::options::{ConnectionArgs, Format};
+use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use latencies::LatencyHistogram;
 use serde_json::json;
 use tokio::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) enum BenchCommand {
         #[command(flatten)]
         producer_args: ProducerArgs,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Consume a topic from the beginning
     #[command(after_help = examples!("thalweg bench consume load", "thalweg bench consume load -n 1000 -o json"))]
@@ -53,7 +53,7 @@ pub(crate) enum BenchCommand {
         #[arg(long, short = 'n', alias = "messages")]
         records: Option<u64>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Measure end-to-end latency, one record at a time
     #[command(after_help = examples!("thalweg bench latency load -n 100"))]
@@ -67,12 +67,12 @@ pub(crate) enum BenchCommand {
         #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "BYTES")]
         size: usize,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
 impl BenchCommand {
-    pub(crate) fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
             BenchCommand::Produce { connection, .. }
             | BenchCommand::Consume { connection, .. }
@@ -97,7 +97,7 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
     let client = command.connection().connect().await?;
     let result = match command {
         BenchCommand::Produce { topic, records, size, rate, producer_args, .. } => {
-            let load = produce::Load { topic: &topic, records, size, rate };
+            let load = produce::ProduceWorkload { topic: &topic, records, size, rate };
             produce::run(client, &load, producer_args.producer_options(BATCH_BYTES, timeout)?).await?
         }
         BenchCommand::Consume { topic, records, .. } => consume::run(client, &topic, records, timeout).await?,
@@ -116,7 +116,7 @@ fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         let shares: serde_json::Map<_, _> =
             quantiles.iter().map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile)))).collect();
-        return output::json(&json!({
+        return output::print_json_line(&json!({
             "records": records, "bytes": bytes, "seconds": seconds, "records_per_second": records_per_second,
             "bytes_per_second": bytes_per_second, "latency_ms": shares, "latency_ms_mean": mean,
             "latency_ms_max": longest,
@@ -125,9 +125,9 @@ fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
     output::print_line(format_args!(
         "{} records, {} in {seconds:.3} s: {} records/s, {}/s",
         format_thousands(*records),
-        size(*bytes),
+        format_bytes(*bytes),
         format_thousands(records_per_second as u64),
-        size(bytes_per_second as u64),
+        format_bytes(bytes_per_second as u64),
     ))?;
     let shares: Vec<String> =
         quantiles.iter().map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile))).collect();

@@ -8,7 +8,7 @@ mod reassignment;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format, feature};
+use cli_common::options::{ConnectionArgs, Format, parse_feature_level};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
@@ -16,18 +16,18 @@ use reassignment::ReassignmentGoal;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
-pub(crate) enum Cluster {
+pub(crate) enum ClusterCommand {
     /// Show nodes, their roles, racks and lag, under-replicated partitions, and features
     #[command(visible_alias = "info", aliases = ["metadata", "status", "show"], after_help = examples!("thalweg cluster describe"))]
     Describe {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Report cluster problems and their causes; fails if there are any
     #[command(after_help = examples!("thalweg cluster health"))]
     Health {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Move all replicas off a broker
     #[command(after_help = examples!("thalweg cluster drain 3", "thalweg cluster drain 3 --execute"))]
@@ -38,7 +38,7 @@ pub(crate) enum Cluster {
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Balance replicas and leaders evenly across brokers
     #[command(after_help = examples!("thalweg cluster balance --execute"))]
@@ -47,7 +47,7 @@ pub(crate) enum Cluster {
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Move a topic, or one of its partitions, to other brokers
     #[command(alias = "reassign", after_help = examples!("thalweg cluster move rides -p 0 --to 1 --execute"))]
@@ -64,7 +64,7 @@ pub(crate) enum Cluster {
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show reassignments in progress
     #[command(after_help = examples!("thalweg cluster moves", "thalweg cluster moves --cancel"))]
@@ -73,7 +73,7 @@ pub(crate) enum Cluster {
         #[arg(long)]
         cancel: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Elect preferred leaders
     #[command(alias = "elect-leaders", after_help = examples!("thalweg cluster elect", "thalweg cluster elect --topic rides"))]
@@ -88,7 +88,7 @@ pub(crate) enum Cluster {
         #[arg(long)]
         unclean: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show brokers' log directories: size, free space and offline status
     #[command(aliases = ["logdirs", "disks"], after_help = examples!(
@@ -102,13 +102,13 @@ pub(crate) enum Cluster {
         #[arg(long)]
         replicas: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show the metadata replication status of controllers and brokers
     #[command(after_help = examples!("thalweg cluster quorum"))]
     Quorum {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show or change the cluster's feature levels
     #[command(after_help = examples!(
@@ -121,7 +121,7 @@ pub(crate) enum Cluster {
         #[arg(long, alias = "release-version", value_parser = parse_release)]
         release: Option<MetadataVersion>,
         /// Set the level of a feature; may be repeated
-        #[arg(long, alias = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
+        #[arg(long, alias = "feature", value_name = "NAME=LEVEL", value_parser = parse_feature_level)]
         set: Vec<(String, i16)>,
         /// Downgrade to lower levels
         #[arg(long)]
@@ -130,13 +130,13 @@ pub(crate) enum Cluster {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show the API versions that brokers support
     #[command(after_help = examples!("thalweg cluster api-versions"))]
     ApiVersions {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Add a running controller to the metadata quorum as a voter
     #[command(after_help = examples!("thalweg cluster add-controller 4"))]
@@ -147,7 +147,7 @@ pub(crate) enum Cluster {
         #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Remove a voter from the metadata quorum
     #[command(after_help = examples!("thalweg cluster remove-controller 4"))]
@@ -155,7 +155,7 @@ pub(crate) enum Cluster {
         /// The controller ID
         controller: i32,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Unregister a permanently removed broker
     #[command(after_help = examples!("thalweg cluster unregister 3"))]
@@ -163,7 +163,7 @@ pub(crate) enum Cluster {
         /// The broker ID
         broker: i32,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
@@ -172,69 +172,81 @@ fn parse_release(text: &str) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }
 
-impl Cluster {
-    pub(crate) fn connection(&self) -> &Connection {
+impl ClusterCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Cluster::Describe { connection }
-            | Cluster::Health { connection }
-            | Cluster::Drain { connection, .. }
-            | Cluster::Balance { connection, .. }
-            | Cluster::Move { connection, .. }
-            | Cluster::Moves { connection, .. }
-            | Cluster::LogDirs { connection, .. }
-            | Cluster::Quorum { connection }
-            | Cluster::Features { connection, .. }
-            | Cluster::ApiVersions { connection }
-            | Cluster::AddController { connection, .. }
-            | Cluster::RemoveController { connection, .. }
-            | Cluster::Unregister { connection, .. }
-            | Cluster::Elect { connection, .. } => connection,
+            ClusterCommand::Describe { connection }
+            | ClusterCommand::Health { connection }
+            | ClusterCommand::Drain { connection, .. }
+            | ClusterCommand::Balance { connection, .. }
+            | ClusterCommand::Move { connection, .. }
+            | ClusterCommand::Moves { connection, .. }
+            | ClusterCommand::LogDirs { connection, .. }
+            | ClusterCommand::Quorum { connection }
+            | ClusterCommand::Features { connection, .. }
+            | ClusterCommand::ApiVersions { connection }
+            | ClusterCommand::AddController { connection, .. }
+            | ClusterCommand::RemoveController { connection, .. }
+            | ClusterCommand::Unregister { connection, .. }
+            | ClusterCommand::Elect { connection, .. } => connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
+pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     let connection = command.connection();
     let format = connection.output;
     let admin = Admin::new(connection.connect().await?);
     match command {
-        Cluster::Describe { .. } => describe::run(&admin, format).await,
-        Cluster::Health { .. } => health::run(&admin, format).await,
-        Cluster::Drain { broker, execute, .. } => {
-            reassignment::plan(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
+        ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
+        ClusterCommand::Health { .. } => health::run(&admin, format).await,
+        ClusterCommand::Drain { broker, execute, .. } => {
+            reassignment::plan_reassignment(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
         }
-        Cluster::Balance { execute, .. } => {
-            reassignment::plan(&admin, &ReassignmentGoal::Balance, execute, format).await
+        ClusterCommand::Balance { execute, .. } => {
+            reassignment::plan_reassignment(&admin, &ReassignmentGoal::Balance, execute, format).await
         }
-        Cluster::Move { topic, partition, to, execute, .. } => {
-            reassignment::plan(&admin, &ReassignmentGoal::Assign { topic, partition, replicas: to }, execute, format)
-                .await
+        ClusterCommand::Move { topic, partition, to, execute, .. } => {
+            reassignment::plan_reassignment(
+                &admin,
+                &ReassignmentGoal::Assign { topic, partition, replicas: to },
+                execute,
+                format,
+            )
+            .await
         }
-        Cluster::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
-        Cluster::Elect { topic, partition, unclean, .. } => {
-            reassignment::elect(&admin, topic, partition, unclean).await
+        ClusterCommand::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
+        ClusterCommand::Elect { topic, partition, unclean, .. } => {
+            reassignment::elect_leaders(&admin, topic, partition, unclean).await
         }
-        Cluster::LogDirs { broker, replicas, .. } => inspect::log_dirs(&admin, &broker, replicas, format).await,
-        Cluster::Quorum { .. } => inspect::quorum(&admin, format).await,
-        Cluster::Features { release, set, downgrade, dry_run, .. } => {
-            inspect::features(&admin, inspect::FeatureChange { release, set, downgrade, dry_run }, format).await
+        ClusterCommand::LogDirs { broker, replicas, .. } => inspect::log_dirs(&admin, &broker, replicas, format).await,
+        ClusterCommand::Quorum { .. } => inspect::print_quorum_status(&admin, format).await,
+        ClusterCommand::Features { release, set, downgrade, dry_run, .. } => {
+            inspect::show_or_update_features(
+                &admin,
+                inspect::FeatureChange { release, set, downgrade, dry_run },
+                format,
+            )
+            .await
         }
-        Cluster::ApiVersions { .. } => inspect::api_versions(&admin, format).await,
-        Cluster::AddController { controller, at, .. } => {
-            controllers::add(&admin, controller, at.as_deref(), format).await
+        ClusterCommand::ApiVersions { .. } => inspect::api_versions(&admin, format).await,
+        ClusterCommand::AddController { controller, at, .. } => {
+            controllers::add_controller(&admin, controller, at.as_deref(), format).await
         }
-        Cluster::RemoveController { controller, .. } => controllers::remove(&admin, controller, format).await,
-        Cluster::Unregister { broker, .. } => unregister(&admin, broker, format).await,
+        ClusterCommand::RemoveController { controller, .. } => {
+            controllers::remove_controller(&admin, controller, format).await
+        }
+        ClusterCommand::Unregister { broker, .. } => unregister_broker(&admin, broker, format).await,
     }
 }
 
-async fn unregister(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
+async fn unregister_broker(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
     if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
         return Err(Failure::msg(format!("broker {broker} is still active: drain and stop it first")));
     }
     admin.unregister_broker(broker).await?;
     match format {
-        Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
+        Format::Json => output::print_json_line(&json!({"broker": broker, "unregistered": true})),
         Format::Text => output::print_line(format_args!("unregistered broker {broker}")),
     }
 }

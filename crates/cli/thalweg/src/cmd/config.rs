@@ -3,14 +3,14 @@
 use crate::cmd::unimplemented_configs;
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 #[derive(Subcommand)]
-pub(crate) enum Config {
+pub(crate) enum ConfigCommand {
     /// Show configs
     #[command(aliases = ["describe", "list", "ls", "show"], after_help = examples!(
         "thalweg config get --topic rides",
@@ -19,14 +19,14 @@ pub(crate) enum Config {
     ))]
     Get {
         #[command(flatten)]
-        resource: Resource,
+        resource: ConfigResourceArgs,
         /// Config names [default: all that are explicitly set]
         name: Vec<String>,
         /// Include configs that have their default value
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Change configs
     #[command(alias = "alter", after_help = examples!(
@@ -38,7 +38,7 @@ pub(crate) enum Config {
     ))]
     Set {
         #[command(flatten)]
-        resource: Resource,
+        resource: ConfigResourceArgs,
         /// Configs and their values
         #[arg(value_name = "NAME=VALUE", value_parser = parse_name_value)]
         set: Vec<(String, String)>,
@@ -46,19 +46,19 @@ pub(crate) enum Config {
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Resource {
+pub(crate) struct ConfigResourceArgs {
     /// Configs of this topic
     #[arg(long)]
     topic: Option<String>,
     /// Configs of this broker ID, or `default` for all brokers
-    #[arg(long, value_name = "ID|default", value_parser = broker)]
-    broker: Option<Broker>,
+    #[arg(long, value_name = "ID|default", value_parser = parse_broker_arg)]
+    broker: Option<BrokerIdOrDefault>,
     /// Configs of this group
     #[arg(long)]
     group: Option<String>,
@@ -71,23 +71,23 @@ pub(crate) struct Resource {
 }
 
 #[derive(Clone, Copy)]
-struct Broker(Option<i32>);
+struct BrokerIdOrDefault(Option<i32>);
 
-fn broker(text: &str) -> Result<Broker, String> {
+fn parse_broker_arg(text: &str) -> Result<BrokerIdOrDefault, String> {
     match text {
-        "default" => Ok(Broker(None)),
+        "default" => Ok(BrokerIdOrDefault(None)),
         id => id
             .parse()
-            .map(|id| Broker(Some(id)))
+            .map(|id| BrokerIdOrDefault(Some(id)))
             .map_err(|_| format!("expected a broker ID or `default`, got `{text}`")),
     }
 }
 
-impl Resource {
-    fn resource(&self) -> Result<ConfigResource, Failure> {
+impl ConfigResourceArgs {
+    fn to_config_resource(&self) -> Result<ConfigResource, Failure> {
         let named = [
             self.topic.clone().map(ConfigResource::Topic),
-            self.broker.map(|Broker(id)| ConfigResource::Broker(id)),
+            self.broker.map(|BrokerIdOrDefault(id)| ConfigResource::Broker(id)),
             self.group.clone().map(ConfigResource::Group),
             self.broker_loggers.map(ConfigResource::BrokerLoggers),
             self.client_metrics.clone().map(ConfigResource::ClientMetrics),
@@ -98,21 +98,23 @@ impl Resource {
     }
 }
 
-impl Config {
-    pub(crate) fn connection(&self) -> &Connection {
+impl ConfigCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Config::Get { connection, .. } | Config::Set { connection, .. } => connection,
+            ConfigCommand::Get { connection, .. } | ConfigCommand::Set { connection, .. } => connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Config) -> Result<(), Failure> {
+pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        Config::Get { resource, name, all, .. } => get(&admin, &resource.resource()?, &name, all, format).await,
-        Config::Set { resource, set, unset, .. } => {
-            let resource = resource.resource()?;
+        ConfigCommand::Get { resource, name, all, .. } => {
+            print_configs(&admin, &resource.to_config_resource()?, &name, all, format).await
+        }
+        ConfigCommand::Set { resource, set, unset, .. } => {
+            let resource = resource.to_config_resource()?;
             // Brokers accept log levels only in uppercase.
             let capitals = matches!(resource, ConfigResource::BrokerLoggers(_));
             let value = |value: String| if capitals { value.to_ascii_uppercase() } else { value };
@@ -122,12 +124,14 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
             if changes.is_empty() {
                 return Err(Failure::msg("nothing to change: specify NAME=VALUE or --unset NAME"));
             }
-            change(&admin, &resource, &changes).await?;
+            alter_configs(&admin, &resource, &changes).await?;
             match format {
-                Format::Json => output::json(&json!({"resource": resource.to_string(), "changed": changes.len()})),
+                Format::Json => {
+                    output::print_json_line(&json!({"resource": resource.to_string(), "changed": changes.len()}))
+                }
                 Format::Text => output::print_line(format_args!(
                     "changed {} of {resource}",
-                    output::plural(changes.len(), "config")
+                    output::format_count(changes.len(), "config")
                 )),
             }
         }
@@ -135,7 +139,7 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
 }
 
 /// Alters configs and warns about any that have no effect.
-pub(crate) async fn change(
+pub(crate) async fn alter_configs(
     admin: &Admin,
     resource: &ConfigResource,
     changes: &BTreeMap<String, Option<String>>,
@@ -145,7 +149,7 @@ pub(crate) async fn change(
     unimplemented_configs::warn_if_unimplemented(admin, resource, set).await
 }
 
-async fn get(
+async fn print_configs(
     admin: &Admin,
     resource: &ConfigResource,
     names: &[String],
@@ -163,7 +167,7 @@ async fn get(
     let entries: Vec<_> = entries.iter().filter(is_selected).collect();
     if format == Format::Json {
         for entry in entries {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "name": entry.name, "value": entry.value, "source": entry.source.name(),
                 "read_only": entry.read_only, "sensitive": entry.sensitive,
             }))?;
@@ -184,5 +188,5 @@ async fn get(
             vec![entry.name.clone(), value.to_owned(), entry.source.name().to_owned()]
         })
         .collect();
-    output::table(&["NAME", "VALUE", "SOURCE"], &rows)
+    output::print_table(&["NAME", "VALUE", "SOURCE"], &rows)
 }

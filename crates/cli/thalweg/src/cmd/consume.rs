@@ -6,10 +6,10 @@ mod share_group;
 
 use crate::cmd::produce::unescape;
 use crate::cmd::schema::records::DecodeArgs;
-use crate::position::{Position, position};
+use crate::position::{Position, parse_position};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::Failure;
 use client::Isolation;
 use consume_loop::ConsumeLoop;
@@ -37,7 +37,7 @@ pub(crate) struct ConsumeArgs {
     partition: Vec<i32>,
     /// Where to start: earliest, latest, an offset, -N for the last N of each partition, a duration ago such as 1h, or
     /// a time such as 2026-11-24T10:00Z or @1795514400000
-    #[arg(long, short, alias = "offset", default_value = "earliest", value_parser = position, allow_hyphen_values = true)]
+    #[arg(long, short, alias = "offset", default_value = "earliest", value_parser = parse_position, allow_hyphen_values = true)]
     from: Position,
     /// Consume as a member of this group: resume from its committed offsets and commit what is printed. --from applies
     /// where there is no committed offset
@@ -73,7 +73,7 @@ pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     decoding: DecodeArgs,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -97,9 +97,9 @@ impl ConsumeArgs {
     fn printer(&self) -> Result<Printer, Failure> {
         match (self.connection.output, &self.format) {
             (Format::Json, _) => Ok(Printer::json()),
-            (Format::Text, Some(format)) => Printer::parse(format).map_err(Failure::msg),
+            (Format::Text, Some(format)) => Printer::from_format(format).map_err(Failure::msg),
             (Format::Text, None) => Ok(Printer::for_lines(&LineOptions {
-                headers: self.print_headers,
+                show_headers: self.print_headers,
                 key: self.print_key,
                 separator: &unescape(&self.key_separator),
             })),

@@ -12,13 +12,13 @@ mod tiered;
 use super::server::child_processes::start_demo_console;
 use clap::Args;
 use cli_common::options::{LogOptions, parse_name_value};
-use cli_common::output::{Failure, format_thousands, print_line, size};
+use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
 use cli_common::shell_command;
 use cli_common::time::now_ms;
 use config::Properties;
 use indicatif::{ProgressBar, ProgressStyle};
-use nodes::{NodeKillReport, Nodes, run_on_thread};
-use rides::{Plan, Report};
+use nodes::{DemoCluster, NodeKillReport, run_on_thread};
+use rides::{DemoPlan, RidesReport};
 use rustix::process::Signal;
 use server::Node;
 use std::os::unix::process::ExitStatusExt;
@@ -36,10 +36,10 @@ pub(crate) struct DemoArgs {
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
     /// Number of producers, each with its own thread and connection
-    #[arg(long, default_value_t = 2, value_parser = threads())]
+    #[arg(long, default_value_t = 2, value_parser = thread_count_parser())]
     producers: u64,
     /// Number of consumers
-    #[arg(long, default_value_t = 2, value_parser = threads())]
+    #[arg(long, default_value_t = 2, value_parser = thread_count_parser())]
     consumers: u64,
     /// Number of partitions
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..))]
@@ -82,7 +82,7 @@ fn nodes_max() -> clap::builder::RangedI64ValueParser<i32> {
     clap::value_parser!(i32).range(1..=9)
 }
 
-fn threads() -> clap::builder::RangedU64ValueParser {
+fn thread_count_parser() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=64)
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
         return run_surge(command);
     }
     if let Some(bootstrap) = &command.bootstrap {
-        return print_results(&run_scenarios(&plan(command, bootstrap))?, None);
+        return print_results(&run_scenarios(&build_demo_plan(command, bootstrap))?, None);
     }
     // Log only warnings so that the output fits on one screen.
     command.log.init("warn".parse().map_err(Failure::msg)?);
@@ -111,7 +111,7 @@ fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let node = start_node(command, data)?;
     let bootstrap = node.bound_addr().to_string();
     print_line(format_args!("a node is running at {bootstrap}\n"))?;
-    let plan = plan(command, &bootstrap);
+    let plan = build_demo_plan(command, &bootstrap);
     let job = async { run_on_thread("demo", move || run_scenarios(&plan))?.await.map_err(nodes::internal_error)? };
     let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
     let outcome =
@@ -131,7 +131,7 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let node = start_node_with(command, &data.join("node"), |properties| tiered::set_store(properties, &store))?;
     let bootstrap = node.bound_addr().to_string();
     print_line(format_args!("a node with tiered storage is running at {bootstrap}\n"))?;
-    let plan = Plan { configs: tiered::TOPIC, ..plan(command, &bootstrap) };
+    let plan = DemoPlan { configs: tiered::TIERED_TOPIC_CONFIGS, ..build_demo_plan(command, &bootstrap) };
     let job =
         async { run_on_thread("demo", move || tiered::run(&plan, &store))?.await.map_err(nodes::internal_error)? };
     let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
@@ -182,10 +182,10 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
 
 /// Runs the demo on several nodes, one of which is killed.
 fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Failure> {
-    let mut nodes = Nodes::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
+    let mut nodes = DemoCluster::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
     let bootstrap = nodes.bootstrap();
     print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
-    let plan = Plan { replicas: 3, ..plan(command, &bootstrap) };
+    let plan = DemoPlan { replicas: 3, ..build_demo_plan(command, &bootstrap) };
     let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes.run_with_node_kill(&plan).await?;
@@ -208,24 +208,24 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
 
 /// The results of the demo.
 struct DemoResults {
-    rides: Report,
+    rides_report: RidesReport,
     /// Key and value of a sample event.
     event: (String, String),
-    group: group::Report,
-    accounts: accounts::Report,
+    group: group::RebalanceReport,
+    accounts_report: accounts::TransferReport,
 }
 
-fn run_scenarios(plan: &Plan) -> Result<DemoResults, Failure> {
+fn run_scenarios(plan: &DemoPlan) -> Result<DemoResults, Failure> {
     run_remaining_scenarios(plan, rides::run(plan)?)
 }
 
-fn run_remaining_scenarios(plan: &Plan, rides: Report) -> Result<DemoResults, Failure> {
+fn run_remaining_scenarios(plan: &DemoPlan, rides_report: RidesReport) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
     plan.progress.set_message("running transactions");
-    let accounts = accounts::run(plan)?;
+    let accounts_report = accounts::run(plan)?;
     plan.progress.finish_and_clear();
-    Ok(DemoResults { rides, event: plan.first_event(), group, accounts })
+    Ok(DemoResults { rides_report, event: plan.first_event(), group, accounts_report })
 }
 
 fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
@@ -299,8 +299,8 @@ impl Drop for DemoDataDir {
     }
 }
 
-fn plan(command: &DemoArgs, bootstrap: &str) -> Plan {
-    Plan {
+fn build_demo_plan(command: &DemoArgs, bootstrap: &str) -> DemoPlan {
+    DemoPlan {
         bootstrap: bootstrap.to_owned(),
         topic: command.topic.clone(),
         partitions: command.partitions,
@@ -324,7 +324,7 @@ fn progress_bar(records: u64) -> ProgressBar {
 
 /// Prints the results, one line each.
 fn print_results(
-    DemoResults { rides, event: (key, value), group, accounts }: &DemoResults,
+    DemoResults { rides_report, event: (key, value), group, accounts_report }: &DemoResults,
     killed: Option<&NodeKillReport>,
 ) -> Result<(), Failure> {
     let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
@@ -333,10 +333,10 @@ fn print_results(
         "sent",
         format!(
             "{} rides in {:.2} s: {} per second, {}/s",
-            format_thousands(rides.records),
-            rides.produce_seconds,
-            format_thousands(per_second(rides.records, rides.produce_seconds)),
-            size(per_second(rides.bytes, rides.produce_seconds))
+            format_thousands(rides_report.records),
+            rides_report.produce_seconds,
+            format_thousands(per_second(rides_report.records, rides_report.produce_seconds)),
+            format_bytes(per_second(rides_report.bytes, rides_report.produce_seconds))
         ),
     )?;
     print_row("sample", format!("{key}: {value}"))?;
@@ -349,7 +349,10 @@ fn print_results(
             ),
         )?;
     }
-    let read = format!("verified {} records in {:.2} s: all intact and in order", rides.records, rides.consume_seconds);
+    let read = format!(
+        "verified {} records in {:.2} s: all intact and in order",
+        rides_report.records, rides_report.consume_seconds
+    );
     print_row("read", if killed.is_some() { read + ", none lost" } else { read })?;
     print_row(
         "lag",
@@ -368,8 +371,8 @@ fn print_results(
         "money",
         format!(
             "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",
-            format_thousands(accounts.committed + accounts.aborted),
-            format_thousands(accounts.aborted),
+            format_thousands(accounts_report.committed + accounts_report.aborted),
+            format_thousands(accounts_report.aborted),
         ),
     )
 }

@@ -6,8 +6,8 @@ mod reachability;
 
 use clap::Args;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
-use cli_common::output::{self, Failure, size};
+use cli_common::options::{ConnectionArgs, Format};
+use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::now_ms;
 use client::{Admin, Client};
 use serde_json::json;
@@ -25,7 +25,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +57,18 @@ impl Finding {
 
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
-    let mut findings = machine::check(command.config.as_deref())?;
+    let mut findings = machine::check_machine(command.config.as_deref())?;
     let bootstrap = command.connection.bootstrap()?;
     findings.extend(
-        reachability::bootstrap(&bootstrap, &command.connection.security()?, command.connection.timeout()).await,
+        reachability::check_bootstrap_addresses(
+            &bootstrap,
+            &command.connection.security()?,
+            command.connection.timeout(),
+        )
+        .await,
     );
     match command.connection.connect().await {
-        Ok(client) => findings.extend(cluster(&client, &bootstrap).await?),
+        Ok(client) => findings.extend(check_cluster(&client, &bootstrap).await?),
         // The unreachable addresses were already reported above.
         Err(Failure::Message(reason)) if findings.iter().any(|finding| finding.subject.starts_with("address ")) => {
             tracing::debug!(reason, "skipping the cluster checks");
@@ -73,7 +78,7 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     print_findings(&findings, command.connection.output)
 }
 
-async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
+async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
     let mut findings =
         reachability::check_advertised_listeners(&admin, &client.options().channel.security, bootstrap).await?;
@@ -83,19 +88,19 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
         health.problems.into_iter().map(|problem| Finding::error(problem.subject, problem.reason, problem.fix)),
     );
     if health.quorum.is_some() {
-        findings.extend(clock(&admin).await?);
+        findings.extend(check_clock_skew(&admin).await?);
     }
     // Unreachable brokers cannot be queried.
     if is_reached {
         findings.extend(check_disks(&admin).await?);
     }
-    findings.extend(configs::check(&admin).await?);
+    findings.extend(configs::check_configs(&admin).await?);
     Ok(findings)
 }
 
 /// Checks for clock skew between this machine and the active controller. The controller's time comes from
 /// DescribeQuorum, in which the quorum leader reports the current time as its own last fetch timestamp.
-async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
+async fn check_clock_skew(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let sent_ms = now_ms();
     let quorum = admin.describe_quorum().await?;
     let received_ms = now_ms();
@@ -142,7 +147,11 @@ async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
 }
 
 fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
-    let cause = format!("only {} of {} is free; produce requests fail when the disk is full", size(free), size(total));
+    let cause = format!(
+        "only {} of {} is free; produce requests fail when the disk is full",
+        format_bytes(free),
+        format_bytes(total)
+    );
     let fix = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
          add a disk";
     Finding::warning(subject, cause, fix)
@@ -154,7 +163,9 @@ fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
         let severity = if *severity == FindingSeverity::Error { "error" } else { "warning" };
         match format {
             Format::Json => {
-                output::json(&json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}))?;
+                output::print_json_line(
+                    &json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}),
+                )?;
             }
             Format::Text => {
                 output::print_line(format_args!(

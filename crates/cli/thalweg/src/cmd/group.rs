@@ -7,7 +7,7 @@ mod reset;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
@@ -16,18 +16,18 @@ use types::ErrorCode;
 const NO_GROUPS_MESSAGE: &str = "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
 
 #[derive(Subcommand)]
-pub(crate) enum Group {
+pub(crate) enum GroupCommand {
     /// List groups
     #[command(alias = "ls", after_help = examples!("thalweg group list", "thalweg group list --state stable,empty"))]
     List {
         /// Only groups in these states, such as stable or empty; may be repeated
-        #[arg(long, alias = "states", value_name = "STATE", value_delimiter = ',', value_parser = state)]
+        #[arg(long, alias = "states", value_name = "STATE", value_delimiter = ',', value_parser = parse_group_state)]
         state: Vec<String>,
         /// Only groups of these types, such as classic or consumer; may be repeated
         #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = group_type)]
         types: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Describe groups: members and their partitions, offsets, lag in records and in seconds
     #[command(visible_alias = "info", aliases = ["desc", "show"], after_help = examples!(
@@ -42,20 +42,20 @@ pub(crate) enum Group {
         #[arg(long)]
         why: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show a group's lag, time lag and trend
     #[command(after_help = examples!(
         "thalweg group lag billing",
         "thalweg group lag billing --since 7d --topic rides",
     ))]
-    Lag(lag::Lag),
+    Lag(lag::LagArgs),
     /// Reset the offsets of a group that has no members
     #[command(alias = "seek", after_help = examples!(
         "thalweg group reset-offsets billing --all-topics --to earliest",
         "thalweg group reset-offsets billing --topic rides:0 --to 1h --execute",
     ))]
-    ResetOffsets(Box<reset::Reset>),
+    ResetOffsets(Box<reset::ResetOffsetsArgs>),
     /// Delete a group's offsets for topics that no member subscribes to
     #[command(aliases = ["offset-delete", "delete-offset"], after_help = examples!(
         "thalweg group delete-offsets billing --topic rides",
@@ -64,10 +64,10 @@ pub(crate) enum Group {
         /// The group
         group: String,
         /// A topic, or some of its partitions; may be repeated
-        #[arg(long, short, required = true, value_name = "TOPIC[:P,P..]", value_parser = reset::topic)]
-        topic: Vec<reset::Topic>,
+        #[arg(long, short, required = true, value_name = "TOPIC[:P,P..]", value_parser = reset::parse_topic_selection)]
+        topic: Vec<reset::TopicSelection>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Delete groups that have no members, and their offsets
     #[command(aliases = ["rm", "remove"], after_help = examples!("thalweg group delete billing --if-exists"))]
@@ -79,7 +79,7 @@ pub(crate) enum Group {
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String>
     found.map(|name| (*name).to_owned()).ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
-fn state(text: &str) -> Result<String, String> {
+fn parse_group_state(text: &str) -> Result<String, String> {
     parse_one_of(&STATES, text)
 }
 
@@ -103,37 +103,37 @@ fn group_type(text: &str) -> Result<String, String> {
     parse_one_of(&TYPES, text)
 }
 
-impl Group {
-    pub(crate) fn connection(&self) -> &Connection {
+impl GroupCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Group::List { connection, .. }
-            | Group::Describe { connection, .. }
-            | Group::DeleteOffsets { connection, .. }
-            | Group::Delete { connection, .. } => connection,
-            Group::Lag(lag) => &lag.connection,
-            Group::ResetOffsets(reset) => &reset.connection,
+            GroupCommand::List { connection, .. }
+            | GroupCommand::Describe { connection, .. }
+            | GroupCommand::DeleteOffsets { connection, .. }
+            | GroupCommand::Delete { connection, .. } => connection,
+            GroupCommand::Lag(lag) => &lag.connection,
+            GroupCommand::ResetOffsets(reset) => &reset.connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Group) -> Result<(), Failure> {
+pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        Group::List { state, types, .. } => list(&admin, &state, &types, format).await,
-        Group::Describe { group, why: reason, .. } => describe::run(&admin, &group, reason, format).await,
-        Group::Lag(args) => lag::run(&admin, &args, format).await,
-        Group::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
-        Group::DeleteOffsets { group, topic, .. } => delete_offsets(&admin, &group, &topic, format).await,
-        Group::Delete { group, if_exists, .. } => delete(&admin, &group, if_exists, format).await,
+        GroupCommand::List { state, types, .. } => list_groups(&admin, &state, &types, format).await,
+        GroupCommand::Describe { group, why: reason, .. } => describe::run(&admin, &group, reason, format).await,
+        GroupCommand::Lag(args) => lag::run(&admin, &args, format).await,
+        GroupCommand::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
+        GroupCommand::DeleteOffsets { group, topic, .. } => delete_offsets(&admin, &group, &topic, format).await,
+        GroupCommand::Delete { group, if_exists, .. } => delete_groups(&admin, &group, if_exists, format).await,
     }
 }
 
-async fn list(admin: &Admin, states: &[String], types: &[String], format: Format) -> Result<(), Failure> {
+async fn list_groups(admin: &Admin, states: &[String], types: &[String], format: Format) -> Result<(), Failure> {
     let groups = admin.list_groups(states, types).await?;
     if format == Format::Json {
         return groups.iter().try_for_each(|group| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
             }))
         });
@@ -148,14 +148,19 @@ async fn list(admin: &Admin, states: &[String], types: &[String], format: Format
         .iter()
         .map(|group| vec![group.id.clone(), known(&group.group_type), known(&group.protocol_type), known(&group.state)])
         .collect();
-    output::table(&["GROUP", "TYPE", "PROTOCOL", "STATE"], &rows)
+    output::print_table(&["GROUP", "TYPE", "PROTOCOL", "STATE"], &rows)
 }
 
-async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], format: Format) -> Result<(), Failure> {
+async fn delete_offsets(
+    admin: &Admin,
+    group: &str,
+    topics: &[reset::TopicSelection],
+    format: Format,
+) -> Result<(), Failure> {
     if reset::is_share(admin, group).await? {
         return delete_share_offsets(admin, group, topics, format).await;
     }
-    let partitions: Vec<client::TopicPartition> = reset::partitions(admin, topics).await?.into_iter().collect();
+    let partitions: Vec<client::TopicPartition> = reset::resolve_partitions(admin, topics).await?.into_iter().collect();
     admin.delete_group_offsets(group, &partitions).await.map_err(|error| match error.code() {
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::msg(format_args!(
             "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to expire"
@@ -163,10 +168,11 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
         _ => explain_group_error(group, error),
     })?;
     match format {
-        Format::Json => output::json(&json!({"group": group, "deleted_offsets": partitions.len()})),
-        Format::Text => {
-            output::print_line(format_args!("deleted the offsets of {}", output::plural(partitions.len(), "partition")))
-        }
+        Format::Json => output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()})),
+        Format::Text => output::print_line(format_args!(
+            "deleted the offsets of {}",
+            output::format_count(partitions.len(), "partition")
+        )),
     }
 }
 
@@ -174,11 +180,13 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
 async fn delete_share_offsets(
     admin: &Admin,
     group: &str,
-    topics: &[reset::Topic],
+    topics: &[reset::TopicSelection],
     format: Format,
 ) -> Result<(), Failure> {
-    let Some(names) =
-        topics.iter().map(reset::Topic::name_if_all_partitions).collect::<Option<std::collections::BTreeSet<String>>>()
+    let Some(names) = topics
+        .iter()
+        .map(reset::TopicSelection::name_if_all_partitions)
+        .collect::<Option<std::collections::BTreeSet<String>>>()
     else {
         return Err(Failure::msg(format_args!(
             "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
@@ -186,14 +194,14 @@ async fn delete_share_offsets(
     };
     admin.delete_share_offsets(group, &names).await.map_err(|error| explain_group_error(group, error))?;
     match format {
-        Format::Json => output::json(&json!({"group": group, "deleted_topics": names.len()})),
+        Format::Json => output::print_json_line(&json!({"group": group, "deleted_topics": names.len()})),
         Format::Text => {
-            output::print_line(format_args!("deleted the offsets of {}", output::plural(names.len(), "topic")))
+            output::print_line(format_args!("deleted the offsets of {}", output::format_count(names.len(), "topic")))
         }
     }
 }
 
-async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
+async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
     for group in groups {
         let deleted = match admin.delete_group(group).await {
             Ok(()) => true,
@@ -201,7 +209,7 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
             Err(error) => return Err(explain_group_error(group, error)),
         };
         match (format, deleted) {
-            (Format::Json, _) => output::json(&json!({"group": group, "deleted": deleted}))?,
+            (Format::Json, _) => output::print_json_line(&json!({"group": group, "deleted": deleted}))?,
             (Format::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
             (Format::Text, false) => output::print_line(format_args!("group {group} does not exist"))?,
         }
@@ -222,12 +230,15 @@ fn explain_group_error(group: &str, error: client::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::{group_type, state};
+    use super::{group_type, parse_group_state};
 
     #[test]
     fn unknown_state_or_type_is_rejected() {
-        assert_eq!((state("stable"), group_type("Consumer")), (Ok("Stable".to_owned()), Ok("consumer".to_owned())));
-        assert!(state("stabel").is_err_and(|reason| reason.contains("Stable")));
+        assert_eq!(
+            (parse_group_state("stable"), group_type("Consumer")),
+            (Ok("Stable".to_owned()), Ok("consumer".to_owned()))
+        );
+        assert!(parse_group_state("stabel").is_err_and(|reason| reason.contains("Stable")));
         assert!(group_type("clasic").is_err_and(|reason| reason.contains("classic")));
     }
 }

@@ -10,10 +10,10 @@ mod preflight;
 
 use clap::Args;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
-use inventory::{ClusterInventory, Member, NodeImplementation};
+use inventory::{ClusterInventory, NodeImplementation, NodeInfo};
 use preflight::PreflightFailure;
 use serde_json::json;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) struct MigrationArgs {
     #[arg(long)]
     allow_downtime: bool,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 }
 
 pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
@@ -44,14 +44,16 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     );
     let admin = Admin::new(command.connection.connect().await?);
     let mut inventory = ClusterInventory::collect(&admin).await?;
-    let Some(mut next) = inventory.next(target).cloned() else { return print_completed(&inventory, target, format) };
-    let failures = preflight::find(&inventory, target, command.allow_downtime);
+    let Some(mut next) = inventory.next_node_to_migrate(target).cloned() else {
+        return print_completed(&inventory, target, format);
+    };
+    let failures = preflight::run_checks(&inventory, target, command.allow_downtime);
     if !failures.is_empty() {
         return Err(report_preflight_failures(&failures, format)?);
     }
     if command.check {
         return match format {
-            Format::Json => output::json(&json!({"failed_checks": []})),
+            Format::Json => output::print_json_line(&json!({"failed_checks": []})),
             Format::Text => output::print_line(format_args!(
                 "all preflight checks passed; run `thalweg migrate` to start the migration"
             )),
@@ -61,12 +63,12 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
         print_instructions(&next, target, format)?;
         inventory = wait_until_replaced(&admin, next.id, target).await;
         match format {
-            Format::Json => output::json(&json!({"replaced": next.id}))?,
+            Format::Json => output::print_json_line(&json!({"replaced": next.id}))?,
             Format::Text => {
                 output::print_line(format_args!("node {} runs {target}, and every replica is in sync\n", next.id))?;
             }
         }
-        match inventory.next(target) {
+        match inventory.next_node_to_migrate(target) {
             Some(following) => next = following.clone(),
             None => return print_completed(&inventory, target, format),
         }
@@ -75,7 +77,7 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
 
 fn print_completed(inventory: &ClusterInventory, target: NodeImplementation, format: Format) -> Result<(), Failure> {
     match format {
-        Format::Json => output::json(&json!({"done": true, "nodes": inventory.members.len()})),
+        Format::Json => output::print_json_line(&json!({"done": true, "nodes": inventory.members.len()})),
         Format::Text => output::print_line(format_args!("all {} nodes run {target}", inventory.members.len())),
     }
 }
@@ -84,7 +86,7 @@ fn print_completed(inventory: &ClusterInventory, target: NodeImplementation, for
 fn report_preflight_failures(failures: &[PreflightFailure], format: Format) -> Result<Failure, Failure> {
     for PreflightFailure { subject, reason, fix } in failures {
         match format {
-            Format::Json => output::json(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
+            Format::Json => output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
             Format::Text => {
                 output::print_line(format_args!("{}: {}", output::sanitize(subject), output::sanitize(reason)))?;
                 output::print_line(format_args!("  {}", output::sanitize(fix)))?;
@@ -94,10 +96,10 @@ fn report_preflight_failures(failures: &[PreflightFailure], format: Format) -> R
     Ok(Failure::msg(format!("{} preflight checks failed; nothing was changed", failures.len())))
 }
 
-fn print_instructions(next: &Member, target: NodeImplementation, format: Format) -> Result<(), Failure> {
+fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: Format) -> Result<(), Failure> {
     let (id, address, now) = (next.id, &next.address, target.other());
     if format == Format::Json {
-        return output::json(&json!({"next": id, "address": address, "program": target.to_string()}));
+        return output::print_json_line(&json!({"next": id, "address": address, "program": target.to_string()}));
     }
     output::print_line(format_args!("node {id} at {address} is next. On its machine:"))?;
     output::print_line(format_args!("  1. stop {now} and wait for it to exit; it transfers its leaderships first"))?;
@@ -117,7 +119,7 @@ async fn wait_until_replaced(admin: &Admin, node: i32, target: NodeImplementatio
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match ClusterInventory::collect(admin).await {
-            Ok(inventory) if inventory.has(node, target) && inventory.problems.is_empty() => return inventory,
+            Ok(inventory) if inventory.node_runs(node, target) && inventory.problems.is_empty() => return inventory,
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "failed to inspect the cluster"),
         }

@@ -9,7 +9,7 @@ mod producer_options;
 use crate::cmd::schema::records::{EncodeArgs, Encoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, Format, parse_name_value};
 use cli_common::output::{self, Failure, Progress};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
@@ -41,7 +41,7 @@ const MAX_LINE_BYTES: usize = 256 * 1024 * 1024;
     "thalweg consume rides -o json | thalweg produce copy -i json -p same",
     "echo '{\"city\":\"berlin\"}' | thalweg produce users --value-schema ride.avsc",
 ))]
-pub(crate) struct Produce {
+pub(crate) struct ProduceArgs {
     /// The topic
     topic: String,
     /// Input file; `-` for standard input
@@ -61,7 +61,7 @@ pub(crate) struct Produce {
     header: Vec<(String, String)>,
     /// Send all records to this partition; with --input json, `same` keeps each record's original partition [default:
     /// by key]
-    #[arg(long, short, value_name = "N|same", value_parser = partition)]
+    #[arg(long, short, value_name = "N|same", value_parser = parse_target_partition)]
     partition: Option<TargetPartition>,
     #[command(flatten)]
     encoding: EncodeArgs,
@@ -74,7 +74,7 @@ pub(crate) struct Produce {
     #[arg(long)]
     transaction: bool,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 }
 
 /// The input line format.
@@ -93,7 +93,7 @@ enum TargetPartition {
     FromInput,
 }
 
-fn partition(text: &str) -> Result<TargetPartition, String> {
+fn parse_target_partition(text: &str) -> Result<TargetPartition, String> {
     match text {
         "same" => Ok(TargetPartition::FromInput),
         number => {
@@ -102,7 +102,7 @@ fn partition(text: &str) -> Result<TargetPartition, String> {
     }
 }
 
-pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
+pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let separator = command.key_separator.as_deref().map(unescape);
     if separator.as_ref().is_some_and(String::is_empty) {
         return Err(Failure::msg("the key separator is empty"));
@@ -117,7 +117,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     }
     let options = command.producer_args.producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
-    let options = ProducerOptions { transactional: command.transaction.then(transactional), ..options };
+    let options = ProducerOptions { transactional: command.transaction.then(unique_transaction_options), ..options };
     let encoder = command.encoding.build_encoder(&client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
@@ -131,9 +131,11 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     } else {
         sending.await?;
     }
-    progress.end();
+    progress.finish();
     if command.connection.output == Format::Json {
-        output::json(&json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}))?;
+        output::print_json_line(
+            &json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}),
+        )?;
     }
     Ok(())
 }
@@ -168,13 +170,13 @@ async fn run_in_transaction(
 }
 
 /// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.
-fn transactional() -> TransactionOptions {
+fn unique_transaction_options() -> TransactionOptions {
     let id = format!("thalweg-produce-{}-{}", now_ms(), std::process::id());
     TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }
 }
 
 struct LineSender<'a> {
-    command: &'a Produce,
+    command: &'a ProduceArgs,
     encoder: Encoder,
     separator: Option<&'a [u8]>,
     /// Headers added to every record.
@@ -219,7 +221,7 @@ impl LineSender<'_> {
             };
             let tombstone = self.command.tombstones && key.is_some() && value.is_empty();
             let value = (!tombstone).then_some(value);
-            let written = (self.encoder.key(key)?, self.encoder.value(value)?);
+            let written = (self.encoder.encode_key(key)?, self.encoder.encode_value(value)?);
             let (key, value) = (written.0.as_deref().or(key), written.1.as_deref().or(value));
             let record = ProducerRecord { partition, key, value, headers: &self.headers, timestamp_ms: now };
             producer.send(&self.command.topic, &record).await?;
@@ -240,9 +242,9 @@ impl LineSender<'_> {
                 continue;
             }
             let line_error = |reason| Failure::msg(format!("line {} was not sent: {reason}", self.line_number));
-            let read = json::read(line).map_err(line_error)?;
+            let read = json::parse_json_record(line).map_err(line_error)?;
             let (key, value) = (read.key.as_deref(), read.value.as_deref());
-            let written = (self.encoder.key(key)?, self.encoder.value(value)?);
+            let written = (self.encoder.encode_key(key)?, self.encoder.encode_value(value)?);
             let headers: Vec<Header<'_>> = read.headers().chain(self.headers.iter().copied()).collect();
             let record = ProducerRecord {
                 partition: match self.command.partition {
@@ -287,10 +289,10 @@ pub(crate) fn unescape(text: &str) -> String {
     out
 }
 
-type Block = io::Result<Vec<u8>>;
+type LineBlockResult = io::Result<Vec<u8>>;
 
 /// Starts a thread that reads blocks of complete lines.
-fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
+fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
     let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
         Box::new(io::stdin())
     } else {
@@ -305,7 +307,7 @@ fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
 }
 
 /// Splits the input into blocks at line ends. The last block may lack a trailing newline.
-fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
+fn read_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) -> bool) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
     let mut chunk = vec![0; BLOCK_BYTES];
     loop {

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The name that selects the default quota entity. A default quota applies to every client that has no quota of its
 /// own.
-const DEFAULT: &str = "default";
+const DEFAULT_ENTITY_NAME: &str = "default";
 
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -18,7 +18,7 @@ pub(crate) enum QuotaCommand {
     #[command(aliases = ["ls", "describe", "show", "get"], after_help = examples!("thalweg quota list"))]
     List {
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Set quotas: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, and
     /// connection_creation_rate for an IP address
@@ -38,7 +38,7 @@ pub(crate) enum QuotaCommand {
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
@@ -61,7 +61,7 @@ impl QuotaEntityArgs {
     fn entity(self) -> QuotaEntity {
         let parts = [("user", self.user), ("client-id", self.client_id), ("ip", self.ip)];
         let named = parts.into_iter().filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
-        named.map(|(kind, name)| (kind, Some(name).filter(|name| name != DEFAULT))).collect()
+        named.map(|(kind, name)| (kind, Some(name).filter(|name| name != DEFAULT_ENTITY_NAME))).collect()
     }
 }
 
@@ -72,7 +72,7 @@ fn parse_name_number(text: &str) -> Result<(String, f64), String> {
 }
 
 impl QuotaCommand {
-    pub(crate) fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
             QuotaCommand::List { connection } | QuotaCommand::Set { connection, .. } => connection,
         }
@@ -83,7 +83,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        QuotaCommand::List { .. } => list(&admin, format).await,
+        QuotaCommand::List { .. } => list_quotas(&admin, format).await,
         QuotaCommand::Set { entity: entity_spec, set, unset, .. } => {
             let set = set.into_iter().map(|(name, value)| (name, Some(value)));
             let changes: BTreeMap<String, Option<f64>> =
@@ -94,7 +94,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             let entity = entity_spec.entity();
             admin.alter_quotas(&entity, &changes).await?;
             match format {
-                Format::Json => output::json(&json!({ "changed": changes.len() })),
+                Format::Json => output::print_json_line(&json!({ "changed": changes.len() })),
                 Format::Text => {
                     output::print_line(format_args!("changed {} quotas for {}", changes.len(), format_entity(&entity)))
                 }
@@ -104,17 +104,18 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
 }
 
 fn format_entity(entity: &QuotaEntity) -> String {
-    let part = |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT));
+    let part =
+        |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY_NAME));
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
 
-async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
+async fn list_quotas(admin: &Admin, format: Format) -> Result<(), Failure> {
     let quotas = admin.quotas().await?;
     if format == Format::Json {
         return quotas.iter().try_for_each(|(entity, values)| {
             let entity_json: Map<String, Value> =
                 entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
-            output::json(&json!({ "entity": entity_json, "quotas": values }))
+            output::print_json_line(&json!({ "entity": entity_json, "quotas": values }))
         });
     }
     if quotas.is_empty() {
@@ -124,5 +125,5 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
     let rows = quotas.iter().flat_map(|(entity, values)| {
         values.iter().map(|(name, value)| vec![format_entity(entity), name.clone(), value.to_string()])
     });
-    output::table(&["ENTITY", "QUOTA", "PER SECOND"], &rows.collect::<Vec<_>>())
+    output::print_table(&["ENTITY", "QUOTA", "PER SECOND"], &rows.collect::<Vec<_>>())
 }

@@ -9,18 +9,18 @@ pub(crate) mod records;
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure, print_line};
 use client::Client;
-use files::Source;
+use files::SchemaFileArgs;
 use schema_formats::registry::{Change, ListFilter, RegistryError, State, VersionSelector};
-use schema_registry::Schemas;
+use schema_registry::SchemaStore;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use tokio::task::LocalSet;
 
 #[derive(Subcommand)]
-pub(crate) enum Schema {
+pub(crate) enum SchemaCommand {
     /// List subjects with their versions
     #[command(alias = "ls", after_help = examples!("thalweg schema list", "thalweg schema list rides -o json"))]
     List {
@@ -30,7 +30,7 @@ pub(crate) enum Schema {
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Print a schema
     #[command(alias = "get", after_help = examples!("thalweg schema show rides-value", "thalweg schema show --id 1"))]
@@ -39,29 +39,29 @@ pub(crate) enum Schema {
         #[arg(required_unless_present = "id")]
         subject: Option<String>,
         /// The version
-        #[arg(default_value = "latest", value_parser = version, value_name = "VERSION")]
+        #[arg(default_value = "latest", value_parser = parse_version_selector, value_name = "VERSION")]
         which: VersionSelector,
         /// Show the schema with this ID instead
         #[arg(long, conflicts_with = "subject")]
         id: Option<i32>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Register a file as the next version of a subject
     #[command(alias = "create", after_help = examples!("thalweg schema register rides-value ride.avsc"))]
     Register {
         #[command(flatten)]
-        source: Source,
+        source: SchemaFileArgs,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Check whether a file is compatible as a subject's next version; if not, explain why and exit with status 1
     #[command(alias = "test", after_help = examples!("thalweg schema check rides-value ride.avsc"))]
     Check {
         #[command(flatten)]
-        source: Source,
+        source: SchemaFileArgs,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Compare two versions of a subject
     #[command(after_help = examples!("thalweg schema diff rides-value", "thalweg schema diff rides-value 1 latest"))]
@@ -69,13 +69,13 @@ pub(crate) enum Schema {
         /// The subject
         subject: String,
         /// The older version [default: the previous one]
-        #[arg(value_parser = version)]
+        #[arg(value_parser = parse_version_selector)]
         old: Option<VersionSelector>,
         /// The newer version
-        #[arg(default_value = "latest", value_parser = version)]
+        #[arg(default_value = "latest", value_parser = parse_version_selector)]
         new: VersionSelector,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show or set the compatibility level of a subject, or of all subjects
     #[command(after_help = examples!(
@@ -88,7 +88,7 @@ pub(crate) enum Schema {
         /// NONE, BACKWARD, FORWARD or FULL, or one of the last three with _TRANSITIVE
         level: Option<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Delete a subject or one version; data with its ID stays readable until it is permanently deleted
     #[command(alias = "rm", after_help = examples!("thalweg schema delete rides-value latest", "thalweg schema delete rides-value"))]
@@ -96,13 +96,13 @@ pub(crate) enum Schema {
         /// The subject
         subject: String,
         /// Only this version
-        #[arg(value_parser = version, value_name = "VERSION")]
+        #[arg(value_parser = parse_version_selector, value_name = "VERSION")]
         which: Option<VersionSelector>,
         /// Permanently delete what was already soft-deleted
         #[arg(long)]
         permanent: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Print schemas with their IDs and versions, one per line
     #[command(after_help = examples!("thalweg schema export > schemas.json"))]
@@ -110,7 +110,7 @@ pub(crate) enum Schema {
         /// Only subjects with this prefix
         prefix: Option<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Register the output of `export` in empty subjects, keeping IDs and versions
     #[command(after_help = examples!("thalweg schema export copies | thalweg schema import"))]
@@ -119,37 +119,39 @@ pub(crate) enum Schema {
         #[arg(default_value = "-")]
         file: PathBuf,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
-impl Schema {
-    pub(crate) fn connection(&self) -> &Connection {
+impl SchemaCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Schema::List { connection, .. }
-            | Schema::Show { connection, .. }
-            | Schema::Register { connection, .. }
-            | Schema::Check { connection, .. }
-            | Schema::Diff { connection, .. }
-            | Schema::Compatibility { connection, .. }
-            | Schema::Delete { connection, .. }
-            | Schema::Export { connection, .. }
-            | Schema::Import { connection, .. } => connection,
+            SchemaCommand::List { connection, .. }
+            | SchemaCommand::Show { connection, .. }
+            | SchemaCommand::Register { connection, .. }
+            | SchemaCommand::Check { connection, .. }
+            | SchemaCommand::Diff { connection, .. }
+            | SchemaCommand::Compatibility { connection, .. }
+            | SchemaCommand::Delete { connection, .. }
+            | SchemaCommand::Export { connection, .. }
+            | SchemaCommand::Import { connection, .. } => connection,
         }
     }
 }
 
-fn version(text: &str) -> Result<VersionSelector, String> {
+fn parse_version_selector(text: &str) -> Result<VersionSelector, String> {
     VersionSelector::parse(text).map_err(|error| error.message)
 }
 
-pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
+pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
     let client = command.connection().connect().await?;
     let format = command.connection().output;
     match command {
-        Schema::List { prefix, deleted, .. } => list(&schema_registry::load(&client).await?, prefix, deleted, format),
-        Schema::Show { subject, which, id, .. } => {
-            let state = schema_registry::load(&client).await?;
+        SchemaCommand::List { prefix, deleted, .. } => {
+            list_subjects(&schema_registry::load_schemas(&client).await?, prefix, deleted, format)
+        }
+        SchemaCommand::Show { subject, which, id, .. } => {
+            let state = schema_registry::load_schemas(&client).await?;
             let found = match (id, subject) {
                 (Some(id), _) => state.schema_by_id(id, None),
                 (None, subject) => state.version(subject.as_deref().unwrap_or_default(), which, false),
@@ -157,37 +159,44 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
             let found = found.map_err(to_failure)?;
             match format {
                 Format::Text => print_line(files::pretty_print(found)),
-                Format::Json => output::json(
+                Format::Json => output::print_json_line(
                     &state.version_json(found, schema_formats::registry::Format::Stored).map_err(to_failure)?,
                 ),
             }
         }
-        Schema::Register { source, .. } => {
+        SchemaCommand::Register { source, .. } => {
             let (subject, schema) = (source.subject.clone(), source.read()?);
-            let reply = change(&client, Change::Register { subject, schema, normalize: source.normalize }).await?;
+            let reply =
+                write_registry_change(&client, Change::Register { subject, schema, normalize: source.normalize })
+                    .await?;
             match format {
                 Format::Text => {
                     print_line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
                 }
-                Format::Json => output::json(&reply),
+                Format::Json => output::print_json_line(&reply),
             }
         }
-        Schema::Check { source, .. } => check(&schema_registry::load(&client).await?, &source),
-        Schema::Diff { subject, old, new, .. } => diff::run(&schema_registry::load(&client).await?, &subject, old, new),
-        Schema::Compatibility { subject, level, .. } => get_or_set_compatibility(&client, subject, level).await,
-        Schema::Delete { subject, which, permanent, .. } => {
+        SchemaCommand::Check { source, .. } => {
+            check_compatibility(&schema_registry::load_schemas(&client).await?, &source)
+        }
+        SchemaCommand::Diff { subject, old, new, .. } => {
+            diff::run(&schema_registry::load_schemas(&client).await?, &subject, old, new)
+        }
+        SchemaCommand::Compatibility { subject, level, .. } => get_or_set_compatibility(&client, subject, level).await,
+        SchemaCommand::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
                 Some(version) => Change::DeleteVersion { subject: subject.clone(), version, permanent },
                 None => Change::DeleteSubject { subject: subject.clone(), permanent },
             };
-            let reply = change(&client, change_to).await?;
+            let reply = write_registry_change(&client, change_to).await?;
             print_line(format_args!("{subject}: deleted {reply}"))
         }
-        Schema::Export { prefix, .. } => files::export(&schema_registry::load(&client).await?, prefix),
-        Schema::Import { file, .. } => {
-            let changes = files::import(&file)?;
+        SchemaCommand::Export { prefix, .. } => files::export(&schema_registry::load_schemas(&client).await?, prefix),
+        SchemaCommand::Import { file, .. } => {
+            let changes = files::read_exported_schemas(&file)?;
             let count = changes.iter().filter(|change| matches!(change, Change::Register { .. })).count();
-            let replies = LocalSet::new().run_until(async { Schemas::open(client).apply_changes(changes).await }).await;
+            let replies =
+                LocalSet::new().run_until(async { SchemaStore::open(client).apply_changes(changes).await }).await;
             replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(to_failure)?;
             print_line(format_args!("imported {count} schemas"))
         }
@@ -195,16 +204,16 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
 }
 
 /// Writes a change to the `_schemas` topic in the same way that a schema registry would.
-pub(crate) async fn change(client: &Client, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn write_registry_change(client: &Client, change: Change) -> Result<Value, Failure> {
     let client = client.clone();
-    LocalSet::new().run_until(async { Schemas::open(client).change(change).await }).await.map_err(to_failure)
+    LocalSet::new().run_until(async { SchemaStore::open(client).apply_change(change).await }).await.map_err(to_failure)
 }
 
 fn to_failure(error: RegistryError) -> Failure {
     Failure::msg(error.message)
 }
 
-fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) -> Result<(), Failure> {
+fn list_subjects(state: &State, prefix: Option<String>, deleted: bool, format: Format) -> Result<(), Failure> {
     let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
@@ -214,13 +223,13 @@ fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) ->
         let versions: Vec<_> = state.versions(subject).filter(|version| deleted || !version.is_deleted).collect();
         let Some(last) = versions.last() else { continue };
         let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
-        let (kind, level) = (last.kind.name(), state.level(Some(subject)).name());
+        let (kind, level) = (last.kind.name(), state.compatibility_level(Some(subject)).name());
         match format {
             Format::Text => {
                 let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
                 print_line(format_args!("{subject}  {kind}  versions {}  id {}  {level}", numbers.join(","), last.id))?;
             }
-            Format::Json => output::json(
+            Format::Json => output::print_json_line(
                 &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
             )?,
         }
@@ -228,10 +237,10 @@ fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) ->
     Ok(())
 }
 
-fn check(state: &State, source: &Source) -> Result<(), Failure> {
+fn check_compatibility(state: &State, source: &SchemaFileArgs) -> Result<(), Failure> {
     let conflict =
         state.test_compatibility(&source.subject, None, &source.read()?, source.normalize).map_err(to_failure)?;
-    let level = state.level(Some(&source.subject)).name();
+    let level = state.compatibility_level(Some(&source.subject)).name();
     match conflict {
         None => print_line(format_args!("the schema is compatible with {} ({level})", source.subject)),
         Some(conflict) => {
@@ -260,7 +269,7 @@ async fn get_or_set_compatibility(
     };
     if let Some(level) = level {
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
-        change(client, Change::SetConfig { subject: subject.clone(), config }).await?;
+        write_registry_change(client, Change::SetConfig { subject: subject.clone(), config }).await?;
     }
-    print_line(schema_registry::load(client).await?.level(subject.as_deref()).name())
+    print_line(schema_registry::load_schemas(client).await?.compatibility_level(subject.as_deref()).name())
 }

@@ -7,20 +7,20 @@ use authority::CertificateAuthority;
 use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::output::{Failure, print_line};
-use files::{node_properties, user_properties, write, write_secret};
+use files::{node_properties, user_properties, write_secret, write_world_readable};
 use std::path::{Path, PathBuf};
 
 /// Default output directory.
 const DEFAULT_OUTPUT_DIR: &str = "security";
 
 #[derive(Subcommand)]
-pub(crate) enum Security {
+pub(crate) enum SecurityCommand {
     /// Create a certificate authority, node certificates, an admin user, and configs that use them
     #[command(after_help = examples!(
         "thalweg security init --host localhost",
         "thalweg security init --host one.example --host two.example --host three.example",
     ))]
-    Init(Init),
+    Init(InitArgs),
     /// Create a certificate and client config for another user
     #[command(after_help = examples!("thalweg security user alice"))]
     User {
@@ -34,7 +34,7 @@ pub(crate) enum Security {
 }
 
 #[derive(Args)]
-pub(crate) struct Init {
+pub(crate) struct InitArgs {
     /// Host name or address that clients and other nodes use to reach a node; repeat for each node
     #[arg(long, value_name = "HOST", default_value = "localhost")]
     host: Vec<String>,
@@ -46,52 +46,52 @@ pub(crate) struct Init {
     dir: PathBuf,
 }
 
-pub(crate) fn run(command: &Security) -> Result<(), Failure> {
+pub(crate) fn run(command: &SecurityCommand) -> Result<(), Failure> {
     match command {
-        Security::Init(init) => run_init(init),
-        Security::User { name, dir } => {
+        SecurityCommand::Init(init) => run_init(init),
+        SecurityCommand::User { name, dir } => {
             let dir = absolute_path(dir)?;
             let authority = CertificateAuthority::load(&dir)?;
             // Read the bootstrap addresses that `security init` saved. One node's address is enough for a client to
             // discover the other nodes.
-            let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
+            let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP_FILE)).unwrap_or_default();
             create_user(&dir, &authority, name, bootstrap.trim())
         }
     }
 }
 
-fn run_init(init: &Init) -> Result<(), Failure> {
+fn run_init(init: &InitArgs) -> Result<(), Failure> {
     std::fs::create_dir_all(&init.dir).map_err(|error| Failure::msg(format!("{}: {error}", init.dir.display())))?;
     let dir = absolute_path(&init.dir)?;
-    if dir.join(authority::KEY).exists() {
+    if dir.join(authority::CA_KEY_FILE).exists() {
         let name = dir.display();
         return Err(Failure::msg(format!(
             "{name} already contains a certificate authority: specify another directory with --dir"
         )));
     }
     let authority = CertificateAuthority::new()?;
-    write(&dir.join(authority::CA_CERT_FILE), &authority.certificate())?;
-    write_secret(&dir.join(authority::KEY), &authority.key())?;
+    write_world_readable(&dir.join(authority::CA_CERT_FILE), &authority.certificate())?;
+    write_secret(&dir.join(authority::CA_KEY_FILE), &authority.private_key_pem())?;
     for (at, host) in init.host.iter().enumerate() {
         let id = at + 1;
         write_secret(&dir.join(format!("node-{id}.pem")), &authority.issue(&format!("node-{id}"), Some(host))?)?;
         let path = dir.join(format!("node-{id}.properties"));
-        write(&path, &node_properties(&dir, &init.host, id, &init.admin))?;
+        write_world_readable(&path, &node_properties(&dir, &init.host, id, &init.admin))?;
         print_line(format_args!("node {id} ({host}): {}", path.display()))?;
     }
-    let bootstrap = files::bootstrap(&init.host);
-    write(&dir.join(files::BOOTSTRAP), &format!("{bootstrap}\n"))?;
+    let bootstrap = files::bootstrap_servers(&init.host);
+    write_world_readable(&dir.join(files::BOOTSTRAP_FILE), &format!("{bootstrap}\n"))?;
     create_user(&dir, &authority, &init.admin, &bootstrap)?;
     print_line(format_args!(
         "do not store {} on the nodes: this key signs user certificates",
-        dir.join(authority::KEY).display()
+        dir.join(authority::CA_KEY_FILE).display()
     ))
 }
 
 fn create_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstrap: &str) -> Result<(), Failure> {
     write_secret(&dir.join(format!("{name}.pem")), &authority.issue(name, None)?)?;
     let path = dir.join(format!("{name}.properties"));
-    write(&path, &user_properties(dir, name, bootstrap))?;
+    write_world_readable(&path, &user_properties(dir, name, bootstrap))?;
     print_line(format_args!("user {name}: {}", path.display()))
 }
 

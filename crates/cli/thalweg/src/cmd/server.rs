@@ -37,7 +37,7 @@ const READY_CHECK: Duration = Duration::from_millis(5);
     "thalweg server --data data --schema-registry 127.0.0.1:8081 --rest-proxy 127.0.0.1:8082",
     "thalweg server --data data --sql 127.0.0.1:8088",
 ))]
-pub(crate) struct Server {
+pub(crate) struct ServerArgs {
     /// The node's server.properties, in Kafka's format [default: a single node that formats an empty data directory]
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -71,7 +71,7 @@ pub(crate) struct Server {
     log: LogOptions,
 }
 
-pub(crate) fn run(command: &Server) -> Result<(), Failure> {
+pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     command.log.init(LogLevels::default());
     restrict_umask();
     disable_core_dumps();
@@ -193,7 +193,7 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
     let ended = wait_for_shutdown(&node, || announce_ready(bound));
-    if let Some(reason) = node.failed().filter(|_| node.has_halted()) {
+    if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
         // The node has halted. Leak `node` and `stop`, because dropping them would join threads that may never exit.
         std::mem::forget((node, stop));
         return Err(Failure::msg(reason));
@@ -232,14 +232,14 @@ fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -
     let failed = async {
         while !node.is_ready() {
             tokio::time::sleep(READY_CHECK).await;
-            if let Some(reason) = node.failed() {
+            if let Some(reason) = node.failure_reason() {
                 return Ok(reason);
             }
         }
         ready()?;
         loop {
             tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
-            if let Some(reason) = node.failed() {
+            if let Some(reason) = node.failure_reason() {
                 return Ok::<_, Failure>(reason);
             }
         }
@@ -249,7 +249,7 @@ fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -
 
 /// Logs the node's current state.
 pub(crate) fn log_state(node: &Node) {
-    node.state().iter().for_each(|line| tracing::info!(target: STATE_DUMP_TARGET, "{line}"));
+    node.state_summary().iter().for_each(|line| tracing::info!(target: STATE_DUMP_TARGET, "{line}"));
 }
 
 /// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `on_sigquit` to log the
@@ -308,7 +308,7 @@ mod tests {
                 set_listen(&mut properties, listen).expect("the address should be valid");
                 let config = check_config(&properties, "test", |_| {}).expect("the configuration should be valid");
                 let listener = config.listener("PLAINTEXT").expect("the listener should exist");
-                assert_eq!((&*listener.bind.host, listener.bind.port), (bind, 7000));
+                assert_eq!((&*listener.bind_endpoint.host, listener.bind_endpoint.port), (bind, 7000));
                 // An empty host means the machine's host name.
                 assert_eq!((&*listener.advertised.host, listener.advertised.port), ("", 7000));
             }

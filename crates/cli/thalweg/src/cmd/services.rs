@@ -6,9 +6,9 @@ mod console_sql;
 
 use clap::Args;
 use cli_common::examples;
-use cli_common::options::{Connection, HttpOptions, LogOptions};
+use cli_common::options::{ConnectionArgs, HttpOptions, LogOptions};
 use cli_common::output::Failure;
-use cli_common::runtime::{announce_ready, serve};
+use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use config::Properties;
 pub(crate) use console_settings::{ConsoleOptions, console_settings};
 use console_sql::SqlProcesses;
@@ -58,7 +58,7 @@ struct StandaloneArgs {
     #[command(flatten)]
     http: HttpOptions,
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
     #[command(flatten)]
     log: LogOptions,
 }
@@ -76,7 +76,7 @@ impl SchemaRegistry {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
         let address = listener.address();
-        serve(&[services.schema_registry(listener)?], || announce_ready(address))
+        serve_until_shutdown(&[services.schema_registry(listener)?], || announce_ready(address))
     }
 }
 
@@ -84,7 +84,7 @@ impl RestProxyArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
         let url = listener.to_string();
-        serve(&[services.start_rest_proxy(listener)?], || announce_ready(url))
+        serve_until_shutdown(&[services.start_rest_proxy(listener)?], || announce_ready(url))
     }
 }
 
@@ -94,7 +94,7 @@ impl ConsoleArgs {
         self.options.apply(&mut settings)?;
         let (services, listener) = self.standalone.open(&self.listen, settings)?;
         let url = listener.to_string();
-        serve(&[services.start_console(listener)?], || announce_ready(url))
+        serve_until_shutdown(&[services.start_console(listener)?], || announce_ready(url))
     }
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         take(Port::Console)?.map(|listener| services.start_console(listener)),
     ];
     let running: Vec<Service> = running.into_iter().flatten().collect::<Result<_, _>>()?;
-    serve(&running, || {
+    serve_until_shutdown(&running, || {
         let _: () = child.node.report_ready();
         Ok(())
     })

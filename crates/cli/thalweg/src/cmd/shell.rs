@@ -27,7 +27,7 @@ enum Shell {
 }
 
 /// Prints the completion script for a shell.
-pub(crate) fn complete(command: &CompletionArgs) -> Result<(), Failure> {
+pub(crate) fn print_completion_script(command: &CompletionArgs) -> Result<(), Failure> {
     let shell = match command.shell {
         Shell::Bash => clap_complete::Shell::Bash,
         Shell::Zsh => clap_complete::Shell::Zsh,

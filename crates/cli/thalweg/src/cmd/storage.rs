@@ -18,7 +18,7 @@ pub(crate) use format::{format_empty, format_with_cluster_id, new_cluster_id};
 use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
-pub(crate) enum Storage {
+pub(crate) enum StorageCommand {
     /// Format a node's log directories
     #[command(after_help = examples!(
         "thalweg storage format -t 4L6g3nShT-eMCtK--X86sw -c server.properties --standalone",
@@ -70,17 +70,19 @@ pub(crate) enum Storage {
     RandomUuid,
 }
 
-pub(crate) fn run(command: Storage) -> Result<(), Failure> {
+pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
     match command {
-        Storage::Format(args) => {
+        StorageCommand::Format(args) => {
             // Restrict the permissions of new files, because formatting writes the credentials of the initial users.
             cli_common::hardening::restrict_umask();
             format::run(&args)
         }
-        Storage::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
-        Storage::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
-        Storage::Verify { path, output } => verify::run(&path, output),
-        Storage::RandomUuid => cli_common::output::print_line(types::Uuid::random(&mut format::os_seeded_rng()?)),
+        StorageCommand::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
+        StorageCommand::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
+        StorageCommand::Verify { path, output } => verify::run(&path, output),
+        StorageCommand::RandomUuid => {
+            cli_common::output::print_line(types::Uuid::random(&mut format::os_seeded_rng()?))
+        }
     }
 }
 

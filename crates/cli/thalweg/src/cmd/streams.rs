@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
 
 #[derive(Subcommand)]
-pub(crate) enum Streams {
+pub(crate) enum StreamsCommand {
     /// Reset a stopped application: delete its offsets and internal topics
     #[command(after_help = examples!(
         "thalweg streams reset word-count",
@@ -21,26 +21,26 @@ pub(crate) enum Streams {
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
-impl Streams {
-    pub(crate) fn connection(&self) -> &Connection {
-        let Streams::Reset { connection, .. } = self;
+impl StreamsCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
+        let StreamsCommand::Reset { connection, .. } = self;
         connection
     }
 }
 
-pub(crate) async fn run(command: Streams) -> Result<(), Failure> {
-    let Streams::Reset { application, execute, connection } = command;
+pub(crate) async fn run(command: StreamsCommand) -> Result<(), Failure> {
+    let StreamsCommand::Reset { application, execute, connection } = command;
     let admin = Admin::new(connection.connect().await?);
     let topics = admin.streams_internal_topics(&application).await?;
     if execute {
         admin.reset_streams_application(&application).await?;
     }
     if connection.output == Format::Json {
-        return output::json(&json!({ "application": application, "topics": topics, "executed": execute }));
+        return output::print_json_line(&json!({ "application": application, "topics": topics, "executed": execute }));
     }
     let status = if execute { "deleted" } else { "would be deleted (run with --execute to delete them)" };
     output::print_line(format_args!("the offsets of {application} and {} topics {status}", topics.len()))?;

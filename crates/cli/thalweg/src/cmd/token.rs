@@ -5,14 +5,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DelegationToken};
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
-pub(crate) enum Token {
+pub(crate) enum TokenCommand {
     /// Create a token and print the client config that uses it
     #[command(alias = "new", after_help = examples!(
         "thalweg token create",
@@ -26,10 +26,10 @@ pub(crate) enum Token {
         #[arg(long, value_name = "USER")]
         renewer: Vec<String>,
         /// Maximum lifetime, including renewals [default: the broker's]
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration_arg)]
         lifetime: Option<i64>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// List tokens that you own, created, may renew or may describe
     #[command(aliases = ["ls", "describe"], after_help = examples!("thalweg token list", "thalweg token list --owner alice"))]
@@ -38,7 +38,7 @@ pub(crate) enum Token {
         #[arg(long, value_name = "USER")]
         owner: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Extend a token's validity
     #[command(after_help = examples!("thalweg token renew 6rhYFzCBSuSLQh4KGWsYhQ --for 12h"))]
@@ -46,10 +46,10 @@ pub(crate) enum Token {
         /// The token ID
         id: String,
         /// Validity period from now [default: the broker's]
-        #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_arg)]
         period: Option<i64>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Expire a token immediately, closing connections authenticated with it
     #[command(aliases = ["delete", "revoke"], after_help = examples!("thalweg token expire 6rhYFzCBSuSLQh4KGWsYhQ"))]
@@ -57,45 +57,45 @@ pub(crate) enum Token {
         /// The token ID
         id: String,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
-fn duration(text: &str) -> Result<i64, String> {
+fn parse_duration_arg(text: &str) -> Result<i64, String> {
     let millis = parse_duration_millis(text).filter(|millis| *millis > 0);
     millis.ok_or_else(|| "expected a duration such as 12h".to_owned())
 }
 
-impl Token {
-    pub(crate) fn connection(&self) -> &Connection {
+impl TokenCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Token::Create { connection, .. }
-            | Token::List { connection, .. }
-            | Token::Renew { connection, .. }
-            | Token::Expire { connection, .. } => connection,
+            TokenCommand::Create { connection, .. }
+            | TokenCommand::List { connection, .. }
+            | TokenCommand::Renew { connection, .. }
+            | TokenCommand::Expire { connection, .. } => connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Token) -> Result<(), Failure> {
+pub(crate) async fn run(command: TokenCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        Token::Create { owner, renewer, lifetime, .. } => {
+        TokenCommand::Create { owner, renewer, lifetime, .. } => {
             print_created_token(&admin.create_token(owner.as_deref(), &renewer, lifetime).await?, format)
         }
-        Token::List { owner, .. } => list(&admin, &owner, format).await,
-        Token::Renew { id, period, .. } => {
-            let until = format_millis(admin.renew_token(&find(&admin, &id).await?.hmac, period).await?);
+        TokenCommand::List { owner, .. } => list_tokens(&admin, &owner, format).await,
+        TokenCommand::Renew { id, period, .. } => {
+            let until = format_millis(admin.renew_token(&find_token(&admin, &id).await?.hmac, period).await?);
             match format {
-                Format::Json => output::json(&json!({ "id": id, "expires": until })),
+                Format::Json => output::print_json_line(&json!({ "id": id, "expires": until })),
                 Format::Text => output::print_line(format_args!("token {id} is valid until {until}")),
             }
         }
-        Token::Expire { id, .. } => {
-            admin.end_token(&find(&admin, &id).await?.hmac).await?;
+        TokenCommand::Expire { id, .. } => {
+            admin.end_token(&find_token(&admin, &id).await?.hmac).await?;
             match format {
-                Format::Json => output::json(&json!({ "ended": id })),
+                Format::Json => output::print_json_line(&json!({ "ended": id })),
                 Format::Text => output::print_line(format_args!("token {id} is now expired")),
             }
         }
@@ -109,7 +109,7 @@ fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Fa
     if format == Format::Json {
         let mut json = token_to_json(token);
         json["hmac"] = Value::String(secret);
-        return output::json(&json);
+        return output::print_json_line(&json);
     }
     let (expires, ends) = (format_millis(*expiry_timestamp_ms), format_millis(*max_timestamp_ms));
     output::print_line(format_args!(
@@ -131,10 +131,10 @@ fn token_to_json(token: &DelegationToken) -> Value {
     })
 }
 
-async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Failure> {
+async fn list_tokens(admin: &Admin, owners: &[String], format: Format) -> Result<(), Failure> {
     let tokens = admin.tokens(Some(owners).filter(|owners| !owners.is_empty())).await?;
     if format == Format::Json {
-        return tokens.iter().try_for_each(|token| output::json(&token_to_json(token)));
+        return tokens.iter().try_for_each(|token| output::print_json_line(&token_to_json(token)));
     }
     if tokens.is_empty() {
         output::print_empty_notice(format, "no tokens found that you are authorized to describe");
@@ -146,10 +146,10 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
         [&[token.id.clone(), token.owner.clone(), token.requester.clone(), renewers][..], &times].concat()
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
-    output::table(&["ID", "OWNER", "REQUESTER", "RENEWERS", "EXPIRES", "MAX EXPIRY"], &rows)
+    output::print_table(&["ID", "OWNER", "REQUESTER", "RENEWERS", "EXPIRES", "MAX EXPIRY"], &rows)
 }
 
-async fn find(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {
+async fn find_token(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {
     let found = admin.tokens(None).await?.into_iter().find(|token| token.id == id);
     found.ok_or_else(|| {
         Failure::msg(format!(

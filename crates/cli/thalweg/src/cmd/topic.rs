@@ -9,10 +9,10 @@ mod verify;
 
 use crate::cmd::unimplemented_configs;
 use crate::names;
-use crate::position::{Position, position};
+use crate::position::{Position, parse_position};
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format, parse_name_value};
+use cli_common::options::{ConnectionArgs, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ use types::ErrorCode;
 const NO_TOPICS_HINT: &str = "no topics yet; create one with `thalweg topic create NAME`";
 
 #[derive(Subcommand)]
-pub(crate) enum Topic {
+pub(crate) enum TopicCommand {
     /// Create topics
     #[command(alias = "new", after_help = examples!(
         "thalweg topic create rides",
@@ -40,7 +40,7 @@ pub(crate) enum Topic {
         #[arg(long, short, alias = "replicas")]
         replication_factor: Option<i16>,
         /// Brokers for each partition, preferred leader first; replaces --partitions and --replication-factor
-        #[arg(long, value_name = "BROKER:BROKER,..", value_parser = assignment, conflicts_with_all = ["partitions", "replication_factor"])]
+        #[arg(long, value_name = "BROKER:BROKER,..", value_parser = parse_assignment, conflicts_with_all = ["partitions", "replication_factor"])]
         replica_assignment: Option<Assignment>,
         /// Set a topic config; may be repeated
         #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = parse_name_value)]
@@ -52,7 +52,7 @@ pub(crate) enum Topic {
         #[arg(long, alias = "dry")]
         validate_only: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// List topics
     #[command(alias = "ls", after_help = examples!(
@@ -71,7 +71,7 @@ pub(crate) enum Topic {
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Describe topics: partitions, leaders, replicas, offsets, sizes, rates, configs
     #[command(visible_alias = "info", aliases = ["desc", "show", "describe-storage"], after_help = examples!(
@@ -85,7 +85,7 @@ pub(crate) enum Topic {
         #[command(flatten)]
         prices: describe::StoragePrices,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show start and end offsets, or look up offsets by time
     #[command(after_help = examples!(
@@ -105,7 +105,7 @@ pub(crate) enum Topic {
         #[arg(long, alias = "time", value_name = "TIME", value_parser = offsets::parse_offset_spec, allow_hyphen_values = true)]
         at: Option<offsets::OffsetSpec>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Add partitions to topics or change their configs
     #[command(aliases = ["add-partitions", "alter-config"], after_help = examples!(
@@ -126,7 +126,7 @@ pub(crate) enum Topic {
         #[arg(long, alias = "delete", value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Delete the oldest records of topics, up to an offset or a time
     #[command(aliases = ["trim-prefix", "delete-records"], after_help = examples!(
@@ -143,10 +143,10 @@ pub(crate) enum Topic {
         partition: Vec<i32>,
         /// The first record to keep: an offset, -N for the last N of each partition, a duration ago such as 7d, a time
         /// such as 2026-11-24T10:00Z, or latest to keep none
-        #[arg(long, alias = "offset", value_name = "WHERE", value_parser = position, allow_hyphen_values = true)]
+        #[arg(long, alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
         before: Position,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Compare the replicas of topics, batch by batch
     #[command(after_help = examples!("thalweg topic verify rides"))]
@@ -154,7 +154,7 @@ pub(crate) enum Topic {
         /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Delete topics and all their records
     #[command(aliases = ["rm", "remove"], after_help = examples!(
@@ -169,7 +169,7 @@ pub(crate) enum Topic {
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Restore a deleted topic with its configs and its data in tiered storage
     #[command(alias = "restore", after_help = examples!("thalweg topic undelete rides"))]
@@ -180,7 +180,7 @@ pub(crate) enum Topic {
         #[arg(long)]
         id: Option<types::Uuid>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
@@ -188,34 +188,34 @@ pub(crate) enum Topic {
 #[derive(Clone)]
 pub(crate) struct Assignment(BTreeMap<i32, Vec<i32>>);
 
-fn assignment(text: &str) -> Result<Assignment, String> {
+fn parse_assignment(text: &str) -> Result<Assignment, String> {
     let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse().ok()).collect::<Option<Vec<i32>>>();
     let partitions: Option<Vec<_>> = text.split(',').map(brokers).collect();
     let partitions = partitions.ok_or_else(|| "expected broker IDs such as 1:2,2:3".to_owned())?;
     Ok(Assignment((0..).zip(partitions).collect()))
 }
 
-impl Topic {
-    pub(crate) fn connection(&self) -> &Connection {
+impl TopicCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Topic::Create { connection, .. }
-            | Topic::List { connection, .. }
-            | Topic::Describe { connection, .. }
-            | Topic::Offsets { connection, .. }
-            | Topic::Alter { connection, .. }
-            | Topic::Trim { connection, .. }
-            | Topic::Verify { connection, .. }
-            | Topic::Delete { connection, .. }
-            | Topic::Undelete { connection, .. } => connection,
+            TopicCommand::Create { connection, .. }
+            | TopicCommand::List { connection, .. }
+            | TopicCommand::Describe { connection, .. }
+            | TopicCommand::Offsets { connection, .. }
+            | TopicCommand::Alter { connection, .. }
+            | TopicCommand::Trim { connection, .. }
+            | TopicCommand::Verify { connection, .. }
+            | TopicCommand::Delete { connection, .. }
+            | TopicCommand::Undelete { connection, .. } => connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Topic) -> Result<(), Failure> {
+pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        Topic::Create {
+        TopicCommand::Create {
             topic,
             partitions,
             replication_factor,
@@ -230,27 +230,31 @@ pub(crate) async fn run(command: Topic) -> Result<(), Failure> {
             for name in topic {
                 let (assignments, configs) = (assignments.clone(), configs.clone());
                 let new = NewTopic { name, partitions, replication_factor, assignments, configs };
-                create(&admin, &new, if_not_exists, validate_only, format).await?;
+                create_topic(&admin, &new, if_not_exists, validate_only, format).await?;
             }
             Ok(())
         }
-        Topic::List { topic, deleted: true, .. } => undelete::list(&admin, &topic, format).await,
-        Topic::List { topic, internal, .. } => list(&admin, &topic, internal, format).await,
-        Topic::Describe { topic, prices, .. } => describe::run(&admin, &topic, prices, format).await,
-        Topic::Offsets { topic, partition, at, .. } => offsets::run(&admin, &topic, &partition, at, format).await,
-        Topic::Alter { topic, partitions, config, unset, .. } => {
+        TopicCommand::List { topic, deleted: true, .. } => undelete::list_deleted_topics(&admin, &topic, format).await,
+        TopicCommand::List { topic, internal, .. } => list_topics(&admin, &topic, internal, format).await,
+        TopicCommand::Describe { topic, prices, .. } => describe::run(&admin, &topic, prices, format).await,
+        TopicCommand::Offsets { topic, partition, at, .. } => {
+            offsets::run(&admin, &topic, &partition, at, format).await
+        }
+        TopicCommand::Alter { topic, partitions, config, unset, .. } => {
             let mut changes: BTreeMap<String, Option<String>> =
                 config.into_iter().map(|(name, value)| (name, Some(value))).collect();
             changes.extend(unset.into_iter().map(|name| (name, None)));
-            for topic in names::topics(&admin, &topic).await? {
-                alter(&admin, &topic.name, partitions, &changes, format).await?;
+            for topic in names::resolve_topic_args(&admin, &topic).await? {
+                alter_topic(&admin, &topic.name, partitions, &changes, format).await?;
             }
             Ok(())
         }
-        Topic::Trim { topic, partition, before, .. } => trim::run(&admin, &topic, &partition, before, format).await,
-        Topic::Verify { topic, .. } => verify::run(&admin, &topic, format).await,
-        Topic::Delete { topic, if_exists, .. } => delete(&admin, &topic, if_exists, format).await,
-        Topic::Undelete { topic, id, .. } => undelete::run(&admin, &topic, id, format).await,
+        TopicCommand::Trim { topic, partition, before, .. } => {
+            trim::run(&admin, &topic, &partition, before, format).await
+        }
+        TopicCommand::Verify { topic, .. } => verify::run(&admin, &topic, format).await,
+        TopicCommand::Delete { topic, if_exists, .. } => delete_topics(&admin, &topic, if_exists, format).await,
+        TopicCommand::Undelete { topic, id, .. } => undelete::run(&admin, &topic, id, format).await,
     }
 }
 
@@ -258,7 +262,7 @@ pub(crate) async fn run(command: Topic) -> Result<(), Failure> {
 async fn resolve_topics(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMetadata>, Failure> {
     match names.is_empty() {
         true => Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).collect()),
-        false => names::topics(admin, names).await,
+        false => names::resolve_topic_args(admin, names).await,
     }
 }
 
@@ -276,7 +280,7 @@ pub(crate) fn select_partitions(topic: &client::TopicMetadata, partitions: &[i32
     }
 }
 
-async fn create(
+async fn create_topic(
     admin: &Admin,
     new: &NewTopic,
     lenient: bool,
@@ -311,7 +315,7 @@ async fn create(
     let shape = match created.partitions {
         0.. => format!(
             " with {}, replication factor {}",
-            output::plural(created.partitions, "partition"),
+            output::format_count(created.partitions, "partition"),
             created.replication_factor
         ),
         _ => String::new(),
@@ -321,12 +325,12 @@ async fn create(
 
 fn print_result(format: Format, value: Value, sentence: &str) -> Result<(), Failure> {
     match format {
-        Format::Json => output::json(&value),
+        Format::Json => output::print_json_line(&value),
         Format::Text => output::print_line(sentence),
     }
 }
 
-async fn list(admin: &Admin, names: &[String], internal: bool, format: Format) -> Result<(), Failure> {
+async fn list_topics(admin: &Admin, names: &[String], internal: bool, format: Format) -> Result<(), Failure> {
     let topics = match internal && names.is_empty() {
         true => admin.list_topics().await?,
         false => resolve_topics(admin, names).await?,
@@ -337,7 +341,7 @@ async fn list(admin: &Admin, names: &[String], internal: bool, format: Format) -
     for topic in topics {
         match format {
             Format::Text => output::print_line(&topic.name)?,
-            Format::Json => output::json(&json!({
+            Format::Json => output::print_json_line(&json!({
                 "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "partitions": topic.partitions.len(),
             }))?,
         }
@@ -345,7 +349,7 @@ async fn list(admin: &Admin, names: &[String], internal: bool, format: Format) -
     Ok(())
 }
 
-async fn alter(
+async fn alter_topic(
     admin: &Admin,
     topic: &str,
     partitions: Option<i32>,
@@ -356,7 +360,7 @@ async fn alter(
         return Err(Failure::msg("nothing to change: specify --partitions, --config or --unset"));
     }
     if !changes.is_empty() {
-        super::config::change(admin, &ConfigResource::Topic(topic.to_owned()), changes).await?;
+        super::config::alter_configs(admin, &ConfigResource::Topic(topic.to_owned()), changes).await?;
     }
     if let Some(count) = partitions {
         admin.create_partitions(topic, count, false).await?;
@@ -364,7 +368,7 @@ async fn alter(
     print_result(format, json!({"topic": topic, "altered": true}), &format!("altered topic {topic}"))
 }
 
-async fn delete(admin: &Admin, topics: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
+async fn delete_topics(admin: &Admin, topics: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
     for topic in &names::topics_to_delete(admin, topics, lenient).await? {
         match admin.delete_topic(topic).await {
             Ok(()) => {

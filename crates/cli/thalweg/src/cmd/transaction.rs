@@ -3,7 +3,7 @@
 use crate::cmd::group::parse_one_of;
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, now_ms, parse_duration_millis};
 use client::{
@@ -19,15 +19,15 @@ use types::ErrorCode;
 const FENCING_PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
-pub(crate) enum Transaction {
+pub(crate) enum TransactionCommand {
     /// List transactional IDs and the state of their last transaction
     #[command(alias = "ls", after_help = examples!("thalweg transaction list", "thalweg transaction list --state ongoing"))]
     List {
         /// Only IDs in these states, such as ongoing; may be repeated
-        #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = state)]
+        #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = parse_transaction_state)]
         state: Vec<String>,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Describe a transactional ID: its producer and the partitions of its open transaction
     #[command(visible_alias = "info", after_help = examples!("thalweg transaction describe payments"))]
@@ -35,7 +35,7 @@ pub(crate) enum Transaction {
         /// The transactional ID
         id: String,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Abort the open transaction of a transactional ID and fence its producer
     #[command(aliases = ["force-terminate", "abort"], after_help = examples!("thalweg transaction terminate payments"))]
@@ -43,7 +43,7 @@ pub(crate) enum Transaction {
         /// The transactional ID
         id: String,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Show a partition's producer state
     #[command(alias = "describe-producers", after_help = examples!("thalweg transaction producers rides 0"))]
@@ -53,7 +53,7 @@ pub(crate) enum Transaction {
         /// The partition
         partition: i32,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
     /// Find transactions that are open in a partition but unknown to any coordinator; they block read_committed
     /// consumers forever
@@ -66,13 +66,13 @@ pub(crate) enum Transaction {
         #[arg(long, short)]
         topic: Option<String>,
         /// Only transactions with no writes for this long
-        #[arg(long, default_value = "20m", value_name = "DURATION", value_parser = duration)]
+        #[arg(long, default_value = "20m", value_name = "DURATION", value_parser = parse_duration_arg)]
         older_than: i64,
         /// Abort the transactions found
         #[arg(long)]
         abort: bool,
         #[command(flatten)]
-        connection: Connection,
+        connection: ConnectionArgs,
     },
 }
 
@@ -89,45 +89,47 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-fn state(text: &str) -> Result<String, String> {
+fn parse_transaction_state(text: &str) -> Result<String, String> {
     parse_one_of(&STATES, text)
 }
 
-fn duration(text: &str) -> Result<i64, String> {
+fn parse_duration_arg(text: &str) -> Result<i64, String> {
     parse_duration_millis(text).ok_or_else(|| "expected a duration such as 20m".to_owned())
 }
 
-impl Transaction {
-    pub(crate) fn connection(&self) -> &Connection {
+impl TransactionCommand {
+    pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            Transaction::List { connection, .. }
-            | Transaction::Describe { connection, .. }
-            | Transaction::Terminate { connection, .. }
-            | Transaction::Producers { connection, .. }
-            | Transaction::Hanging { connection, .. } => connection,
+            TransactionCommand::List { connection, .. }
+            | TransactionCommand::Describe { connection, .. }
+            | TransactionCommand::Terminate { connection, .. }
+            | TransactionCommand::Producers { connection, .. }
+            | TransactionCommand::Hanging { connection, .. } => connection,
         }
     }
 }
 
-pub(crate) async fn run(command: Transaction) -> Result<(), Failure> {
+pub(crate) async fn run(command: TransactionCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        Transaction::List { state, .. } => list(&admin, &state, format).await,
-        Transaction::Describe { id, .. } => describe(&admin, &id, format).await,
-        Transaction::Terminate { id, .. } => terminate(&admin, &id, format).await,
-        Transaction::Producers { topic, partition, .. } => producers(&admin, &topic, partition, format).await,
-        Transaction::Hanging { topic, older_than, abort, .. } => {
+        TransactionCommand::List { state, .. } => list_transactions(&admin, &state, format).await,
+        TransactionCommand::Describe { id, .. } => print_transaction(&admin, &id, format).await,
+        TransactionCommand::Terminate { id, .. } => terminate(&admin, &id, format).await,
+        TransactionCommand::Producers { topic, partition, .. } => {
+            print_producers(&admin, &topic, partition, format).await
+        }
+        TransactionCommand::Hanging { topic, older_than, abort, .. } => {
             find_hanging(&admin, topic.as_deref(), older_than, abort, format).await
         }
     }
 }
 
-async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Failure> {
+async fn list_transactions(admin: &Admin, states: &[String], format: Format) -> Result<(), Failure> {
     let listed = admin.list_transactions(states).await?;
     if format == Format::Json {
         return listed.iter().try_for_each(|one| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "transactional_id": one.id, "state": one.state, "producer_id": one.producer_id,
                 "coordinator": one.coordinator,
             }))
@@ -140,7 +142,7 @@ async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Fa
     let row = |one: &client::ListedTransaction| {
         vec![one.id.clone(), one.state.clone(), one.producer_id.to_string(), one.coordinator.to_string()]
     };
-    output::table(
+    output::print_table(
         &["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"],
         &listed.iter().map(row).collect::<Vec<_>>(),
     )
@@ -155,12 +157,12 @@ async fn describe_transaction(admin: &Admin, id: &str) -> Result<TransactionDesc
     }
 }
 
-async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
+async fn print_transaction(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
     let known = describe_transaction(admin, id).await?;
     let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
     if format == Format::Json {
         let partition = |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
-        return output::json(&json!({
+        return output::print_json_line(&json!({
             "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
             "producer_epoch": known.producer_epoch, "coordinator": known.coordinator, "timeout_ms": known.timeout_ms,
             "started_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
@@ -175,7 +177,7 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
         output::print_line(format_args!("started           {}", format_millis(started_ms)))?;
     }
     let rows: Vec<_> = known.partitions.iter().map(|(topic, one)| vec![topic.clone(), one.to_string()]).collect();
-    if rows.is_empty() { Ok(()) } else { output::table(&["TOPIC", "PARTITION"], &rows) }
+    if rows.is_empty() { Ok(()) } else { output::print_table(&["TOPIC", "PARTITION"], &rows) }
 }
 
 /// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
@@ -187,7 +189,7 @@ async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failur
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(admin.client().clone(), options).await?;
     match format {
-        Format::Json => output::json(&json!({"transactional_id": id, "terminated": true})),
+        Format::Json => output::print_json_line(&json!({"transactional_id": id, "terminated": true})),
         Format::Text => output::print_line(format_args!(
             "transactional id {} has no open transaction, and its producer is fenced",
             output::sanitize(id)
@@ -195,11 +197,11 @@ async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failur
     }
 }
 
-async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -> Result<(), Failure> {
+async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: Format) -> Result<(), Failure> {
     let producers = admin.describe_producers(topic, partition).await?;
     if format == Format::Json {
         return producers.iter().try_for_each(|one| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "producer_id": one.producer_id, "producer_epoch": one.producer_epoch, "last_sequence": one.last_sequence,
                 "last_write_ms": one.last_timestamp_ms, "coordinator_epoch": one.coordinator_epoch,
                 "open_transaction": (one.transaction_start_offset >= 0).then_some(one.transaction_start_offset),
@@ -221,7 +223,7 @@ async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -
         ]
     };
     let headings = ["PRODUCER", "EPOCH", "LAST SEQUENCE", "LAST WRITE", "TRANSACTION START OFFSET"];
-    output::table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
+    output::print_table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
 }
 
 async fn find_hanging(
@@ -245,12 +247,12 @@ async fn find_hanging(
         admin.abort_in_partition(one).await?;
     }
     if format == Format::Json {
-        return found.iter().try_for_each(|one| output::json(&hanging_to_json(one, abort)));
+        return found.iter().try_for_each(|one| output::print_json_line(&hanging_to_json(one, abort)));
     }
     if found.is_empty() {
         return output::print_line("no hanging transactions found");
     }
-    output::table(
+    output::print_table(
         &["TOPIC", "PARTITION", "PRODUCER", "EPOCH", "FIRST OFFSET", "LAST WRITE"],
         &found.iter().map(hanging_row).collect::<Vec<_>>(),
     )?;

@@ -2,7 +2,7 @@
 
 use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
-use config::{ConfigSupport, Row};
+use config::{ConfigDef, ConfigSupport};
 
 /// Warns about each config in `set` that Thalweg stores but does not implement. Prints nothing for an Apache Kafka
 /// cluster, which is recognized by its lack of the Thalweg-only config `log.durability`.
@@ -25,7 +25,7 @@ pub(crate) async fn warn_if_unimplemented(
 
 /// Returns a warning if this config value has no effect yet.
 fn no_effect_warning(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
-    let row: &Row = match resource {
+    let row: &ConfigDef = match resource {
         ConfigResource::Topic(_) => config::topic_row(name)?,
         ConfigResource::Broker(_) => config::node_row(name)?,
         ConfigResource::Group(_) => config::group_row(name)?,

@@ -55,7 +55,7 @@ impl Admin {
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             // Version 8 is the first that reports authorized operations.
-            let version = channel.negotiate::<MetadataRequest<'_>>(8..=i16::MAX)?;
+            let version = channel.negotiate_version::<MetadataRequest<'_>>(8..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             let request_topic = |name: &&str| {
@@ -77,7 +77,7 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(
+            Error::check_error_code(
                 "cannot describe authorized operations",
                 response.error_code,
                 response.error_message.as_deref(),
@@ -103,7 +103,7 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let users = response.results.iter();
             Ok(users
                 .map(|user| (user.user.to_string(), user.credential_infos.iter().map(mechanism).collect()))
@@ -117,7 +117,7 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
-        let deletion_filter = deletion(filter);
+        let deletion_filter = to_delete_acls_filter(filter);
         let request = DescribeAclsRequest {
             resource_type_filter: deletion_filter.resource_type_filter,
             resource_name_filter: deletion_filter.resource_name_filter,
@@ -132,7 +132,7 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let resources = response.resources.iter();
             let acls = resources.flat_map(|resource| resource.acls.iter().map(move |acl| (resource, acl)));
             let acls = acls.filter_map(|(resource, acl)| {
@@ -184,7 +184,9 @@ impl Admin {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;
             let mut results = response.results.iter();
-            results.try_for_each(|result| Error::check(context, result.error_code, result.error_message.as_deref()))
+            results.try_for_each(|result| {
+                Error::check_error_code(context, result.error_code, result.error_message.as_deref())
+            })
         };
         self.client.with_retries(context, attempt).await
     }
@@ -194,14 +196,15 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn delete_acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
-        let request = DeleteAclsRequest { filters: vec![deletion(filter)], ..DeleteAclsRequest::default() };
+        let request =
+            DeleteAclsRequest { filters: vec![to_delete_acls_filter(filter)], ..DeleteAclsRequest::default() };
         let context = "cannot delete ACLs";
         let attempt = async || {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;
             let mut removed = Vec::new();
             for result in &response.filter_results {
-                Error::check(context, result.error_code, result.error_message.as_deref())?;
+                Error::check_error_code(context, result.error_code, result.error_message.as_deref())?;
                 for acl in &result.matching_acls {
                     let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
                     removed.extend(Acl::from_codes(codes, &acl.resource_name, &acl.principal, &acl.host));
@@ -222,7 +225,7 @@ impl Admin {
             let request = DescribeClientQuotasRequest::default();
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let entries = response.entries.into_iter().flatten().map(|entry| {
                 let name = |name: Cow<'_, str>| name.into_owned();
                 let entity = entry.entity.into_iter().map(|part| (name(part.entity_type), part.entity_name.map(name)));
@@ -265,14 +268,16 @@ impl Admin {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;
             let mut entries = response.entries.iter();
-            entries.try_for_each(|entry| Error::check(context, entry.error_code, entry.error_message.as_deref()))
+            entries.try_for_each(|entry| {
+                Error::check_error_code(context, entry.error_code, entry.error_message.as_deref())
+            })
         };
         self.client.with_retries(context, attempt).await
     }
 }
 
 /// Converts an ACL filter to the filter type used in a DeleteAcls request.
-fn deletion(filter: &Filter) -> DeleteAclsFilter<'_> {
+fn to_delete_acls_filter(filter: &Filter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
     DeleteAclsFilter {
         resource_type_filter: filter.resource_type.map_or(MATCH_ANY, authorizer::ResourceType::code),

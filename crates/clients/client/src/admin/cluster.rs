@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::Channel;
 use protocol::ApiKey;
-use protocol::extension::UNCLEANABLE;
+use protocol::extension::UNCLEANABLE_TAG;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -168,12 +168,16 @@ impl Admin {
                     brokers: metadata.brokers.values().map(|broker| (broker.clone(), false)).collect(),
                 });
             }
-            let version = channel.negotiate::<DescribeClusterRequest>(0..=i16::MAX)?;
+            let version = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX)?;
             let request =
                 DescribeClusterRequest { include_fenced_brokers: version >= 2, ..DescribeClusterRequest::default() };
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            Error::check("cannot describe the cluster", response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                "cannot describe the cluster",
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let broker = |broker: protocol::messages::describe_cluster_response::DescribeClusterBroker<'_>| {
                 let node = BrokerNode {
                     id: broker.broker_id,
@@ -209,7 +213,7 @@ impl Admin {
             };
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check("cannot describe the features", response.error_code, None)?;
+            Error::check_error_code("cannot describe the features", response.error_code, None)?;
             let mut features = BTreeMap::<String, FeatureLevel>::new();
             let named = |name: &str| FeatureLevel { name: name.to_owned(), supported: None, finalized: None };
             for known in &response.supported_features {
@@ -250,14 +254,14 @@ impl Admin {
         };
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
-            let version = channel.negotiate::<UpdateFeaturesRequest<'_>>(1..=i16::MAX)?;
+            let version = channel.negotiate_version::<UpdateFeaturesRequest<'_>>(1..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             if let Some(result) = response.results.iter().find(|result| result.error_code != 0) {
                 let context = format!("{context}, {}", result.feature);
-                Error::check(context, result.error_code, result.error_message.as_deref())?;
+                Error::check_error_code(context, result.error_code, result.error_message.as_deref())?;
             }
-            Error::check(context, response.error_code, response.error_message.as_deref())
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())
         };
         self.client.with_retries(context, attempt).await
     }
@@ -273,7 +277,7 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*context, response.error_code, response.error_message.as_deref())
+            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -306,7 +310,7 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*context, response.error_code, response.error_message.as_deref())
+        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
     }
 
     /// Removes a voter from the metadata quorum (KIP-853).
@@ -324,7 +328,7 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*context, response.error_code, response.error_message.as_deref())
+        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
     }
 
     /// Returns the API versions that a broker supports, limited to APIs known to Kafka 4.4.
@@ -380,7 +384,11 @@ impl Admin {
             let channel = self.client.channel(PoolId::SHARED, node).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(format!("cannot describe the log dirs of broker {node}"), response.error_code, None)?;
+            Error::check_error_code(
+                format!("cannot describe the log dirs of broker {node}"),
+                response.error_code,
+                None,
+            )?;
             Ok(response.results.into_iter().map(log_dir).collect())
         };
         self.client.with_retries(&format!("cannot describe the log dirs of broker {node}"), attempt).await
@@ -412,7 +420,7 @@ impl Admin {
         let response = frame.decode()?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
         let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check(&*context, result.error_code, result.error_message.as_deref())?;
+        Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
         let producers = result.active_producers.iter().map(|producer| ProducerDescription {
             producer_id: producer.producer_id,
             producer_epoch: producer.producer_epoch,
@@ -440,10 +448,10 @@ impl Admin {
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
             let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(context, quorum.error_code, quorum.error_message.as_deref())?;
+            Error::check_error_code(context, quorum.error_code, quorum.error_message.as_deref())?;
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,
                 leader_epoch: quorum.leader_epoch,
@@ -466,12 +474,12 @@ fn log_dir(dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsR
             size_bytes: partition.partition_size,
             offset_lag: partition.offset_lag,
             is_future: partition.is_future_key,
-            is_uncleanable: partition.unknown_tags.get(UNCLEANABLE).is_some(),
+            is_uncleanable: partition.unknown_tags.get(UNCLEANABLE_TAG).is_some(),
         }));
     }
     LogDirDescription {
         path: dir.log_dir.into_owned(),
-        error: Error::check("", dir.error_code, None)
+        error: Error::check_error_code("", dir.error_code, None)
             .err()
             .and_then(|error| error.code())
             .map(|code| code.name().to_owned()),

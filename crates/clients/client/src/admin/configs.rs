@@ -173,8 +173,8 @@ impl Admin {
         let response = frame.decode()?;
         let result = response.results.into_iter().next();
         let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check(&*context, result.error_code, result.error_message.as_deref())?;
-        let mut entries: Vec<_> = result.configs.into_iter().map(entry).collect();
+        Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
+        let mut entries: Vec<_> = result.configs.into_iter().map(to_config_entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
@@ -231,7 +231,7 @@ impl Admin {
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check(context, result.error_code, result.error_message.as_deref())
+        Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 
     /// Alters configs on brokers older than Kafka 2.3. Those brokers support only AlterConfigs, which replaces all
@@ -279,7 +279,7 @@ impl Admin {
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check(context, result.error_code, result.error_message.as_deref())
+        Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 
     /// Returns a connection for a config request. A broker's own configs must be requested from that broker.
@@ -293,7 +293,7 @@ impl Admin {
     }
 }
 
-fn entry(config: DescribeConfigsResourceResult<'_>) -> ConfigEntry {
+fn to_config_entry(config: DescribeConfigsResourceResult<'_>) -> ConfigEntry {
     let synonyms = config.synonyms.into_iter().map(|synonym| ConfigSynonym {
         name: synonym.name.into_owned(),
         value: synonym.value.map(Cow::into_owned),

@@ -82,7 +82,7 @@ fn check_partition_errors<'a>(
     partitions: impl Iterator<Item = (&'a str, i32, i16)>,
 ) -> Result<(), Error> {
     for (topic, partition, code) in partitions {
-        Error::check(format!("{context}, {topic}-{partition}"), code, None)?;
+        Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
     }
     Ok(())
 }
@@ -126,11 +126,11 @@ impl Admin {
             let context = format!("cannot list the groups of broker {node}");
             let attempt = async || {
                 let channel = self.client.channel(PoolId::SHARED, node).await?;
-                let version = channel.negotiate::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
+                let version = channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
                 let has_tags = version >= TAGGED_FIELDS_MIN_VERSION;
                 let frame = channel.send(if lag && has_tags { &with_lag } else { &request }, version).await?;
                 let response = frame.decode()?;
-                Error::check(&*context, response.error_code, None)?;
+                Error::check_error_code(&*context, response.error_code, None)?;
                 let listed = |group: protocol::messages::list_groups_response::ListedGroup<'_>| ListedGroup {
                     id: group.group_id.into_owned(),
                     group_type: group.group_type.into_owned(),
@@ -148,7 +148,7 @@ impl Admin {
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
     async fn coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
-        let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
+        let node = self.client.find_coordinator(CoordinatorKind::Group, group).await?;
         Ok((self.client.channel(PoolId::SHARED, node).await?, node))
     }
 
@@ -167,7 +167,7 @@ impl Admin {
         let context = format!("cannot fetch the offsets of group {group}");
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
-            let version = channel.negotiate::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
+            let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             // Versions before 7 do not support `require_stable`.
             let require_stable = isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
             let mut request = OffsetFetchRequest { require_stable, ..OffsetFetchRequest::default() };
@@ -179,7 +179,7 @@ impl Admin {
                 request.topics = None;
             }
             let frame = channel.send(&request, version).await?;
-            committed(&context, frame.decode()?)
+            extract_committed_offsets(&context, frame.decode()?)
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -229,7 +229,7 @@ impl Admin {
         };
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
-            let version = channel.negotiate::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
+            let version = channel.negotiate_version::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             check_partition_errors(
@@ -261,7 +261,7 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*context, response.error_code, None)?;
+            Error::check_error_code(&*context, response.error_code, None)?;
             check_partition_errors(
                 &context,
                 response.topics.iter().flat_map(|topic| {
@@ -287,7 +287,7 @@ impl Admin {
             let response = frame.decode()?;
             let result =
                 response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, result.error_message.as_deref())
+            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -308,14 +308,14 @@ pub(crate) fn group_by_topic(
 }
 
 /// Extracts the offsets of the single group in an OffsetFetch response of any version.
-fn committed(
+fn extract_committed_offsets(
     context: &str,
     response: OffsetFetchResponse<'_>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
-    Error::check(context, response.error_code, None)?;
+    Error::check_error_code(context, response.error_code, None)?;
     let mut offsets = BTreeMap::new();
     let mut take = |topic: &str, partition: i32, code: i16, committed: CommittedOffset| -> Result<(), Error> {
-        Error::check(format!("{context}, {topic}-{partition}"), code, None)?;
+        Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
         if committed.offset >= 0 {
             offsets.insert((topic.to_owned(), partition), committed);
         }
@@ -334,7 +334,7 @@ fn committed(
         match ErrorCode::from_code(group.error_code) {
             // A group that does not exist has committed nothing.
             Some(ErrorCode::GroupIdNotFound) => {}
-            _ => Error::check(context, group.error_code, None)?,
+            _ => Error::check_error_code(context, group.error_code, None)?,
         }
         groups.extend(group.topics);
     }

@@ -130,12 +130,12 @@ fn diagnose_partition(topic: &str, partition: &PartitionMetadata, serving: &BTre
     let (copying, offline): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|replica| serving.contains(replica));
     let (mut whys, mut cures) = (Vec::new(), Vec::new());
     if !offline.is_empty() {
-        whys.push(format!("broker {} is offline", list(&offline)));
-        cures.push(format!("start broker {}", list(&offline)));
+        whys.push(format!("broker {} is offline", format_node_ids(&offline)));
+        cures.push(format!("start broker {}", format_node_ids(&offline)));
     }
     if !copying.is_empty() {
-        whys.push(format!("broker {} is still catching up", list(&copying)));
-        cures.push(format!("wait for broker {}", list(&copying)));
+        whys.push(format!("broker {} is still catching up", format_node_ids(&copying)));
+        cures.push(format!("wait for broker {}", format_node_ids(&copying)));
     }
     Some((format!("is under-replicated: {}", whys.join(", ")), cures.join(", ")))
 }
@@ -147,7 +147,10 @@ fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTr
         let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
         ("no online replica is known to have all records".to_owned(), offline.collect())
     } else {
-        (format!("only broker {} has all records, and it is offline", list(&partition.isr)), partition.isr.clone())
+        (
+            format!("only broker {} has all records, and it is offline", format_node_ids(&partition.isr)),
+            partition.isr.clone(),
+        )
     };
     let elect = format!(
         "`thalweg cluster elect --topic {topic} --unclean` elects another replica as leader, which may lose records"
@@ -155,12 +158,12 @@ fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTr
     let fix = if awaited.is_empty() {
         elect
     } else {
-        format!("start broker {}; if it is permanently lost, {elect}", list(&awaited))
+        format!("start broker {}; if it is permanently lost, {elect}", format_node_ids(&awaited))
     };
     (format!("has no leader: {reason}"), fix)
 }
 
-fn list(nodes: &[i32]) -> String {
+fn format_node_ids(nodes: &[i32]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

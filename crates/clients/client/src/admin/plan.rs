@@ -37,7 +37,7 @@ pub fn plan_drain(
     brokers: &Brokers,
     node: i32,
 ) -> Result<Vec<PlannedReassignment>, String> {
-    let mut load = load(assignments, brokers);
+    let mut load = replica_counts_by_broker(assignments, brokers);
     load.remove(&node);
     let mut moves = Vec::new();
     for assignment in assignments.iter().filter(|assignment| assignment.replicas.contains(&node)) {
@@ -107,7 +107,7 @@ impl Admin {
     }
 }
 
-fn load(assignments: &[ReplicaAssignment], brokers: &Brokers) -> BTreeMap<i32, usize> {
+fn replica_counts_by_broker(assignments: &[ReplicaAssignment], brokers: &Brokers) -> BTreeMap<i32, usize> {
     let mut load: BTreeMap<i32, usize> = brokers.keys().map(|broker| (*broker, 0)).collect();
     for replica in assignments.iter().flat_map(|assignment| &assignment.replicas) {
         if let Some(count) = load.get_mut(replica) {
@@ -129,7 +129,7 @@ fn is_in_racks(racks: &BTreeSet<&str>, brokers: &Brokers, broker: i32) -> bool {
 /// imbalance between two brokers, so planning terminates.
 fn next_replica(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Option<(usize, i32, i32)> {
     let mut by_load: Vec<(usize, i32)> =
-        load(assignments, brokers).into_iter().map(|(broker, count)| (count, broker)).collect();
+        replica_counts_by_broker(assignments, brokers).into_iter().map(|(broker, count)| (count, broker)).collect();
     by_load.sort_unstable();
     for (most, from) in by_load.iter().rev() {
         for (_, to) in by_load.iter().take_while(|(least, _)| least + 1 < *most) {
@@ -167,9 +167,9 @@ fn next_leader(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Option<(
 
 #[cfg(test)]
 mod tests {
-    use super::{Brokers, PlannedReassignment, ReplicaAssignment, load, plan_balance, plan_drain};
+    use super::{Brokers, PlannedReassignment, ReplicaAssignment, plan_balance, plan_drain, replica_counts_by_broker};
 
-    fn assignments_from(all: &[&[i32]]) -> Vec<ReplicaAssignment> {
+    fn assignments_from_replicas(all: &[&[i32]]) -> Vec<ReplicaAssignment> {
         let assignment = |(partition, replicas): (i32, &&[i32])| ReplicaAssignment {
             topic: "t".to_owned(),
             partition,
@@ -178,7 +178,7 @@ mod tests {
         (0..).zip(all).map(assignment).collect()
     }
 
-    fn brokers(racks: &[(i32, &str)]) -> Brokers {
+    fn brokers_with_racks(racks: &[(i32, &str)]) -> Brokers {
         racks.iter().map(|(id, rack)| (*id, (!rack.is_empty()).then(|| (*rack).to_owned()))).collect()
     }
 
@@ -197,18 +197,20 @@ mod tests {
 
     #[test]
     fn drain_moves_all_replicas_off_the_broker() {
-        let (assignments, four) =
-            (assignments_from(&[&[1, 2], &[2, 1], &[3, 1]]), brokers(&[(1, ""), (2, ""), (3, ""), (4, "")]));
+        let (assignments, four) = (
+            assignments_from_replicas(&[&[1, 2], &[2, 1], &[3, 1]]),
+            brokers_with_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]),
+        );
         let moves = plan_drain(&assignments, &four, 1).unwrap();
         assert_eq!(moves.iter().map(|one| one.target_replicas.clone()).collect::<Vec<_>>(), [[4, 2], [2, 3], [3, 4]]);
-        let reason = plan_drain(&assignments, &brokers(&[(1, ""), (2, "")]), 1).unwrap_err();
+        let reason = plan_drain(&assignments, &brokers_with_racks(&[(1, ""), (2, "")]), 1).unwrap_err();
         assert!(reason.starts_with("t-0 has a replica on every other broker"), "{reason}");
     }
 
     #[test]
     fn drain_preserves_rack_diversity() {
-        let racks = brokers(&[(1, "a"), (2, "b"), (3, "b"), (4, "a")]);
-        let busy = assignments_from(&[&[1, 2], &[4, 3], &[4, 3]]);
+        let racks = brokers_with_racks(&[(1, "a"), (2, "b"), (3, "b"), (4, "a")]);
+        let busy = assignments_from_replicas(&[&[1, 2], &[4, 3], &[4, 3]]);
         assert_eq!(
             plan_drain(&busy, &racks, 1).unwrap()[0].target_replicas,
             [4, 2],
@@ -218,11 +220,11 @@ mod tests {
 
     #[test]
     fn balance_gives_new_broker_its_share_of_replicas_and_leaders() {
-        let assignments = assignments_from(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
-        let three = brokers(&[(1, ""), (2, ""), (3, "")]);
+        let assignments = assignments_from_replicas(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
+        let three = brokers_with_racks(&[(1, ""), (2, ""), (3, "")]);
         let moves = plan_balance(&assignments, &three);
         let next = apply_moves(&assignments, &moves);
-        assert!(load(&next, &three).values().all(|replicas| *replicas == 4), "{next:?}");
+        assert!(replica_counts_by_broker(&next, &three).values().all(|replicas| *replicas == 4), "{next:?}");
         let leads = |broker| next.iter().filter(|assignment| assignment.replicas[0] == broker).count();
         assert_eq!([leads(1), leads(2), leads(3)], [2, 2, 2], "{next:?}");
         assert!(next.iter().all(|assignment| assignment.replicas[0] != assignment.replicas[1]));
@@ -231,10 +233,10 @@ mod tests {
 
     #[test]
     fn balance_preserves_rack_diversity() {
-        let racks = brokers(&[(1, "a"), (2, "b"), (3, "b")]);
-        let assignments = assignments_from(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
+        let racks = brokers_with_racks(&[(1, "a"), (2, "b"), (3, "b")]);
+        let assignments = assignments_from_replicas(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
         let next = apply_moves(&assignments, &plan_balance(&assignments, &racks));
         assert!(next.iter().all(|assignment| assignment.replicas.contains(&1)), "rack a has one broker: {next:?}");
-        assert_eq!(load(&next, &racks).into_values().collect::<Vec<_>>(), [4, 2, 2]);
+        assert_eq!(replica_counts_by_broker(&next, &racks).into_values().collect::<Vec<_>>(), [4, 2, 2]);
     }
 }

@@ -75,12 +75,14 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, None)?;
+            Error::check_error_code(context, response.error_code, None)?;
             let mut failures = Vec::new();
             for topic in &response.replica_election_results {
                 for result in &topic.partition_result {
                     let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
-                    let Err(error) = Error::check(&*subject, result.error_code, result.error_message.as_deref()) else {
+                    let Err(error) =
+                        Error::check_error_code(&*subject, result.error_code, result.error_message.as_deref())
+                    else {
                         continue;
                     };
                     if error.code() != Some(types::ErrorCode::ElectionNotNeeded) {
@@ -119,12 +121,14 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let mut failures = Vec::new();
             for topic in &response.responses {
                 for result in &topic.partitions {
                     let subject = format!("cannot reassign {}-{}", topic.name, result.partition_index);
-                    if let Err(error) = Error::check(&*subject, result.error_code, result.error_message.as_deref()) {
+                    if let Err(error) =
+                        Error::check_error_code(&*subject, result.error_code, result.error_message.as_deref())
+                    {
                         let topic = topic.name.to_string();
                         failures.push(PartitionFailure { topic, partition: result.partition_index, error });
                     }
@@ -150,7 +154,7 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
             let mut moves = Vec::new();
             for topic in &response.topics {
                 moves.extend(topic.partitions.iter().map(|partition| Reassignment {

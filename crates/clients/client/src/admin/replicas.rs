@@ -114,16 +114,16 @@ impl Admin {
         let newest = if topic.id == Uuid::ZERO { TOPIC_NAMES_MAX_VERSION } else { i16::MAX };
         let attempt = async || {
             let channel = self.client.channel(PoolId::SHARED, node).await?;
-            let version = channel.negotiate::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
+            let version = channel.negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            Error::check(&*context, response.error_code, None)?;
+            Error::check_error_code(&*context, response.error_code, None)?;
             let data = response.responses.first().and_then(|topic| topic.partitions.first());
             let data = data.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             match ErrorCode::from_code(data.error_code) {
                 // A lagging follower does not have this offset yet.
                 Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => return Ok(Vec::new()),
-                _ => Error::check(&*context, data.error_code, None)?,
+                _ => Error::check_error_code(&*context, data.error_code, None)?,
             }
             let mut rest: &[u8] = match &data.records {
                 Records::Bytes(bytes) => bytes,

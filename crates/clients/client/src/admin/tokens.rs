@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// The only principal type that can own a token.
-const USER: &str = "User";
+const USER_PRINCIPAL_TYPE: &str = "User";
 
 /// A delegation token. Times are in milliseconds since the Unix epoch.
 #[derive(Clone)]
@@ -54,12 +54,12 @@ impl Admin {
         lifetime_ms: Option<i64>,
     ) -> Result<DelegationToken, Error> {
         let renewer = |name: &String| CreatableRenewers {
-            principal_type: USER.into(),
+            principal_type: USER_PRINCIPAL_TYPE.into(),
             principal_name: Cow::Owned(name.clone()),
             ..CreatableRenewers::default()
         };
         let request = CreateDelegationTokenRequest {
-            owner_principal_type: owner.map(|_| USER.into()),
+            owner_principal_type: owner.map(|_| USER_PRINCIPAL_TYPE.into()),
             owner_principal_name: owner.map(Cow::Borrowed),
             renewers: renewers.iter().map(renewer).collect(),
             max_lifetime_ms: lifetime_ms.unwrap_or(-1),
@@ -68,7 +68,7 @@ impl Admin {
         // Do not retry this request. If only the response was lost, a retry would create a second token.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
         let response = frame.decode()?;
-        Error::check("cannot create a delegation token", response.error_code, None)?;
+        Error::check_error_code("cannot create a delegation token", response.error_code, None)?;
         Ok(DelegationToken {
             id: response.token_id.into_owned(),
             hmac: response.hmac.into_owned(),
@@ -87,7 +87,7 @@ impl Admin {
     /// Fails if the broker rejects the request.
     pub async fn tokens(&self, owners: Option<&[String]>) -> Result<Vec<DelegationToken>, Error> {
         let owner = |name: &String| DescribeDelegationTokenOwner {
-            principal_type: USER.into(),
+            principal_type: USER_PRINCIPAL_TYPE.into(),
             principal_name: Cow::Owned(name.clone()),
             ..DescribeDelegationTokenOwner::default()
         };
@@ -99,7 +99,7 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, None)?;
+            Error::check_error_code(context, response.error_code, None)?;
             let tokens = response.tokens.into_iter().map(|token| DelegationToken {
                 id: token.token_id.into_owned(),
                 hmac: token.hmac.into_owned(),
@@ -129,7 +129,7 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(context, response.error_code, None).map(|()| response.expiry_timestamp_ms)
+            Error::check_error_code(context, response.error_code, None).map(|()| response.expiry_timestamp_ms)
         };
         self.client.with_retries(context, attempt).await
     }
@@ -147,7 +147,7 @@ impl Admin {
         let context = "cannot expire the delegation token";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
-            Error::check(context, frame.decode()?.error_code, None)
+            Error::check_error_code(context, frame.decode()?.error_code, None)
         };
         self.client.with_retries(context, attempt).await
     }

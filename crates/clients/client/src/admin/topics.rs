@@ -75,7 +75,7 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result = response.topics.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, result.error_message.as_deref())?;
+            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
             Ok(CreatedTopic {
                 id: result.topic_id,
                 partitions: result.num_partitions,
@@ -93,7 +93,7 @@ impl Admin {
         let context = format!("cannot delete topic {name}");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
-            let version = channel.negotiate::<DeleteTopicsRequest<'_>>(0..=i16::MAX)?;
+            let version = channel.negotiate_version::<DeleteTopicsRequest<'_>>(0..=i16::MAX)?;
             let mut request = DeleteTopicsRequest { timeout_ms: self.timeout_ms(), ..DeleteTopicsRequest::default() };
             if version >= 6 {
                 request
@@ -106,7 +106,7 @@ impl Admin {
             let response = frame.decode()?;
             let result =
                 response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, result.error_message.as_deref())
+            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&context, attempt, unknown).await?;
@@ -149,7 +149,7 @@ impl Admin {
             let response = frame.decode()?;
             let result =
                 response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, result.error_message.as_deref())
+            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&context, attempt, unknown).await
@@ -178,7 +178,7 @@ impl Admin {
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
             let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, None)?;
+            Error::check_error_code(&*context, result.error_code, None)?;
             Ok(result.low_watermark)
         };
         self.client.send_to_leader(&context, topic, partition, send).await

@@ -75,7 +75,7 @@ impl Admin {
                 let channel = self.client.channel(PoolId::SHARED, node).await?;
                 let frame = self.client.send(&channel, &request).await?;
                 let response = frame.decode()?;
-                Error::check(&*context, response.error_code, None)?;
+                Error::check_error_code(&*context, response.error_code, None)?;
                 if let Some(unknown) = response.unknown_state_filters.first() {
                     return Err(Error::Invalid(format!(
                         "broker {node} does not recognize the transaction state {unknown}"
@@ -102,7 +102,7 @@ impl Admin {
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
         let context = format!("cannot describe transactional id {id}");
         let attempt = async || {
-            let node = self.client.coordinator(CoordinatorKind::Transactions, id).await?;
+            let node = self.client.find_coordinator(CoordinatorKind::Transactions, id).await?;
             let channel = self.client.channel(PoolId::SHARED, node).await?;
             let request = DescribeTransactionsRequest {
                 transactional_ids: vec![Cow::Borrowed(id)],
@@ -112,7 +112,7 @@ impl Admin {
             let response = frame.decode()?;
             let state = response.transaction_states.into_iter().next();
             let state = state.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, state.error_code, None)?;
+            Error::check_error_code(&*context, state.error_code, None)?;
             let of_topic = |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
                 topic.partitions.iter().map(|partition| (topic.topic.to_string(), *partition)).collect::<Vec<_>>()
             };
@@ -210,7 +210,7 @@ impl Admin {
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
             let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, None)
+            Error::check_error_code(&*context, result.error_code, None)
         };
         self.client.send_to_leader(&context, topic, *partition, send).await
     }

@@ -5,7 +5,7 @@
 //! a normal fetch. A consumer that starts waiting while a shared fetch is in flight is included in the next shared
 //! fetch, and sends its own fetches until then.
 
-use crate::fetch_types::{Isolation, Key};
+use crate::fetch_types::{Isolation, TopicPartitionKey};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
@@ -21,30 +21,30 @@ pub(crate) enum IdleWaitStage {
     DataAvailable,
 }
 
-pub(crate) struct Waiter {
+pub(crate) struct IdleWaiter {
     /// The consumer's position in each partition.
-    pub(crate) positions: BTreeMap<Key, i64>,
+    pub(crate) positions: BTreeMap<TopicPartitionKey, i64>,
     pub(crate) stage: watch::Sender<IdleWaitStage>,
 }
 
 #[derive(Default)]
-pub(crate) struct Waiters {
-    pub(crate) by_id: BTreeMap<u64, Waiter>,
+pub(crate) struct SharedFetchWaiters {
+    pub(crate) by_id: BTreeMap<u64, IdleWaiter>,
     pub(crate) next_id: u64,
 }
 
 /// The key of a shared fetch: broker ID and isolation level.
-pub(crate) type Group = (i32, Isolation);
+pub(crate) type SharedFetchKey = (i32, Isolation);
 
 /// The consumers of a client that are waiting for new data through a shared fetch, grouped by broker and isolation
 /// level.
 #[derive(Default)]
-pub(crate) struct SharedIdleWaits(pub(crate) Mutex<BTreeMap<Group, Waiters>>);
+pub(crate) struct SharedIdleWaits(pub(crate) Mutex<BTreeMap<SharedFetchKey, SharedFetchWaiters>>);
 
 impl SharedIdleWaits {
     /// Returns the positions for the next shared fetch: each watched partition at the lowest offset any consumer waits
     /// for. Returns `None` if no consumer is waiting.
-    pub(crate) fn next_fetch_positions(&self, group: Group) -> Option<BTreeMap<Key, i64>> {
+    pub(crate) fn next_fetch_positions(&self, group: SharedFetchKey) -> Option<BTreeMap<TopicPartitionKey, i64>> {
         let mut groups = self.0.lock();
         let waiters = groups.get(&group).map(|waiters| &waiters.by_id).filter(|by_id| !by_id.is_empty());
         let Some(waiters) = waiters else {
@@ -63,19 +63,19 @@ impl SharedIdleWaits {
     }
 
     /// Notifies each waiting consumer whose position in some partition is below that partition's end offset in `ends`.
-    pub(crate) fn notify_new_data(&self, group: Group, ends: &BTreeMap<Key, i64>) {
-        let has_new_data = |waiter: &Waiter| {
+    pub(crate) fn notify_new_data(&self, group: SharedFetchKey, ends: &BTreeMap<TopicPartitionKey, i64>) {
+        let has_new_data = |waiter: &IdleWaiter| {
             let mut positions = waiter.positions.iter();
             positions.any(|(key, position)| ends.get(key).is_some_and(|end| end > position))
         };
         self.notify_matching(group, has_new_data);
     }
 
-    pub(crate) fn notify_all(&self, group: Group) {
+    pub(crate) fn notify_all(&self, group: SharedFetchKey) {
         self.notify_matching(group, |_| true);
     }
 
-    fn notify_matching(&self, group: Group, predicate: impl Fn(&Waiter) -> bool) {
+    fn notify_matching(&self, group: SharedFetchKey, predicate: impl Fn(&IdleWaiter) -> bool) {
         let mut groups = self.0.lock();
         let Some(waiters) = groups.get_mut(&group) else { return };
         waiters.by_id.retain(|_, waiter| {

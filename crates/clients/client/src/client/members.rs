@@ -15,14 +15,14 @@ use tokio::time::{Duration, Instant};
 const MIN_HEARTBEAT_SPACING: Duration = Duration::from_millis(150);
 /// When a client has many group members, their heartbeats are sent in batches. This is the approximate number of
 /// batches per heartbeat interval.
-const BATCHES_PER_INTERVAL: u32 = 8;
+const HEARTBEAT_BATCHES_PER_INTERVAL: u32 = 8;
 /// The shortest and longest interval at which a group leader checks its topics for new partitions. The maximum matches
 /// the Java client's default `metadata.max.age.ms` of five minutes.
 const MIN_METADATA_AGE: Duration = Duration::from_secs(60);
 const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
-pub(crate) struct Members {
+pub(crate) struct HeartbeatScheduler {
     count: AtomicUsize,
     /// The reference time for aligning heartbeat batches.
     schedule_origin: OnceLock<Instant>,
@@ -30,9 +30,9 @@ pub(crate) struct Members {
     rebalance_notify: Notify,
 }
 
-impl Members {
+impl HeartbeatScheduler {
     /// Returns a member's heartbeat interval: between a 15th and a third of its session timeout.
-    fn interval(&self, session: Duration) -> Duration {
+    fn heartbeat_interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
         min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
     }
@@ -40,9 +40,9 @@ impl Members {
     /// Returns when a member should send its next heartbeat, given that it sent the previous one at `last`. With many
     /// members, heartbeats are moved slightly earlier so that several coincide, because waking the thread costs more
     /// than sending a heartbeat.
-    pub(crate) fn plan(&self, last: Instant, session: Duration) -> Instant {
-        let interval = self.interval(session);
-        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / BATCHES_PER_INTERVAL;
+    pub(crate) fn schedule_next_heartbeat(&self, last: Instant, session: Duration) -> Instant {
+        let interval = self.heartbeat_interval(session);
+        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / HEARTBEAT_BATCHES_PER_INTERVAL;
         let since_first = (last + interval).duration_since(*self.schedule_origin.get_or_init(|| last));
         let after_bunch = since_first.as_nanos().checked_rem(between_bunches.as_nanos()).unwrap_or(0);
         last + interval - Duration::from_nanos_u128(after_bunch)
@@ -70,7 +70,7 @@ impl Members {
         }
     }
 
-    pub(crate) async fn rebalance(&self) {
+    pub(crate) async fn wait_for_rebalance(&self) {
         self.rebalance_notify.notified().await;
     }
 }
@@ -84,55 +84,60 @@ pub(crate) struct MemberCountGuard(Client);
 
 impl MemberCountGuard {
     pub(crate) fn new(client: Client) -> MemberCountGuard {
-        client.members().count.fetch_add(1, Ordering::Relaxed);
+        client.heartbeat_scheduler().count.fetch_add(1, Ordering::Relaxed);
         MemberCountGuard(client)
     }
 }
 
 impl Drop for MemberCountGuard {
     fn drop(&mut self) {
-        self.0.members().count.fetch_sub(1, Ordering::Relaxed);
+        self.0.heartbeat_scheduler().count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Instant, Members, Ordering};
+    use super::{Duration, HeartbeatScheduler, Instant, Ordering};
     use std::collections::BTreeSet;
 
-    const SESSION: Duration = Duration::from_secs(45);
+    const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
     #[test]
     fn heartbeat_interval_grows_with_member_count() {
-        let members = Members::default();
+        let members = HeartbeatScheduler::default();
         for (count, seconds) in [(1, 3), (20, 3), (50, 7), (100, 15), (100_000, 15)] {
             members.count.store(count, Ordering::Relaxed);
-            assert_eq!(members.interval(SESSION).as_secs(), seconds, "{count} members");
+            assert_eq!(members.heartbeat_interval(SESSION_TIMEOUT).as_secs(), seconds, "{count} members");
         }
     }
 
     #[test]
     fn batching_heartbeats_never_sends_one_later_than_its_interval() {
-        let (members, started) = (Members::default(), Instant::now());
+        let (members, started) = (HeartbeatScheduler::default(), Instant::now());
         let lasts = || (0..1_000).map(|member| started + Duration::from_millis(15) * member);
-        assert!(lasts().all(|last| members.plan(last, SESSION) == last + Duration::from_secs(3)));
+        assert!(
+            lasts().all(|last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT) == last + Duration::from_secs(3))
+        );
         members.count.store(1_000, Ordering::Relaxed);
         let waits = Duration::from_secs(13)..=Duration::from_secs(15);
-        assert!(lasts().all(|last| waits.contains(&(members.plan(last, SESSION) - last))));
-        assert_eq!(lasts().map(|last| members.plan(last, SESSION)).collect::<BTreeSet<_>>().len(), 10);
+        assert!(lasts().all(|last| waits.contains(&(members.schedule_next_heartbeat(last, SESSION_TIMEOUT) - last))));
+        assert_eq!(
+            lasts().map(|last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT)).collect::<BTreeSet<_>>().len(),
+            10
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn rebalance_moves_next_heartbeat_earlier_but_respects_minimum_interval() {
-        let (members, last) = (Members::default(), Instant::now());
+        let (members, last) = (HeartbeatScheduler::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), planned);
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), planned);
         tokio::time::advance(Duration::from_secs(1)).await;
         members.notify_rebalance();
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), last + Duration::from_secs(3));
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), last + Duration::from_secs(3));
         tokio::time::advance(Duration::from_secs(4)).await;
         members.notify_rebalance();
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), Instant::now());
-        assert_eq!(members.heartbeat_due_at(planned, Instant::now(), SESSION), planned);
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), Instant::now());
+        assert_eq!(members.heartbeat_due_at(planned, Instant::now(), SESSION_TIMEOUT), planned);
     }
 }

@@ -39,9 +39,9 @@ pub trait Assignor: Send {
 
 /// Java's `RangeAssignor`, which every client supports. Assigns contiguous ranges per topic, with the larger ranges
 /// first.
-pub(crate) struct Range;
+pub(crate) struct RangeAssignor;
 
-impl Assignor for Range {
+impl Assignor for RangeAssignor {
     fn name(&self) -> &'static str {
         "range"
     }
@@ -91,7 +91,7 @@ mod tests {
             ("c".to_owned(), reads(&["x", "gone"])),
         ]);
         let counts = BTreeMap::from([("x".to_owned(), 7), ("y".to_owned(), 1), ("gone".to_owned(), 0)]);
-        let shares = Range.assign(&members, &counts);
+        let shares = RangeAssignor.assign(&members, &counts);
         let assigned = |member: &str, topic: &str| shares[member].partitions.get(topic).cloned().unwrap_or_default();
         assert_eq!(
             (assigned("a", "x"), assigned("b", "x"), assigned("c", "x")),

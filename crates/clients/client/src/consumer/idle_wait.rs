@@ -2,10 +2,10 @@
 //! client share.
 
 use crate::client::Client;
-use crate::client::idle_waits::{Group, IdleWaitStage, Waiter};
-use crate::consumer::{ConsumerOptions, fetch, fetch_request, fetch_topics};
+use crate::client::idle_waits::{IdleWaitStage, IdleWaiter, SharedFetchKey};
+use crate::consumer::{ConsumerOptions, fetch_request, fetch_topics, send_fetch};
 use crate::error::Error;
-use crate::fetch_types::{Isolation, Key};
+use crate::fetch_types::{Isolation, TopicPartitionKey};
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -18,20 +18,24 @@ use types::Uuid;
 /// A consumer's registration in the shared wait on one broker. Dropping it unregisters the consumer.
 pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
-    pub(crate) group: Group,
+    pub(crate) group: SharedFetchKey,
     pub(crate) id: u64,
     pub(crate) stage: watch::Receiver<IdleWaitStage>,
 }
 
 impl IdleWaitRegistration {
-    pub(crate) fn register(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> IdleWaitRegistration {
+    pub(crate) fn register(
+        client: &Client,
+        group: SharedFetchKey,
+        positions: BTreeMap<TopicPartitionKey, i64>,
+    ) -> IdleWaitRegistration {
         let (stage, stages) = watch::channel(IdleWaitStage::New);
         let mut groups = client.idle_waits().0.lock();
         let is_first = !groups.contains_key(&group);
         let waiters = groups.entry(group).or_default();
         let id = waiters.next_id;
         waiters.next_id += 1;
-        waiters.by_id.insert(id, Waiter { positions, stage });
+        waiters.by_id.insert(id, IdleWaiter { positions, stage });
         if is_first {
             tokio::spawn(run_shared_fetch(client.clone(), group));
         }
@@ -65,15 +69,15 @@ impl Drop for IdleWaitRegistration {
 }
 
 /// Sends shared fetches to a broker for as long as any consumer is waiting.
-pub(crate) async fn run_shared_fetch(client: Client, group: Group) {
+pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
     let (node, isolation) = group;
     let pool = client.new_pool();
     while let Some(positions) = client.idle_waits().next_fetch_positions(group) {
-        let pause = PAUSE_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
+        let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
         let (topics, ids) = fetch_topics(&client, &positions, 1);
         let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
         let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
-        let response = fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
+        let response = send_fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
         match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
             Ok(ends) => client.idle_waits().notify_new_data(group, &ends),
             Err(error) => {
@@ -90,9 +94,9 @@ pub(crate) fn parse_end_offsets(
     frame: &ResponseFrame<FetchRequest<'static>>,
     ids: &BTreeMap<Uuid, Arc<str>>,
     isolation: Isolation,
-) -> Result<BTreeMap<Key, i64>, Error> {
+) -> Result<BTreeMap<TopicPartitionKey, i64>, Error> {
     let response = frame.decode()?;
-    Error::check("cannot wait for records", response.error_code, None)?;
+    Error::check_error_code("cannot wait for records", response.error_code, None)?;
     let end = |data: &PartitionData<'_>| match (data.error_code, isolation) {
         (0, Isolation::ReadUncommitted) => data.high_watermark,
         (0, Isolation::ReadCommitted) => data.last_stable_offset,
@@ -114,4 +118,4 @@ pub(crate) const MAX_FETCH_WAIT: Duration = Duration::from_secs(5);
 
 /// After each response, the next shared fetch is delayed by this duration multiplied by the number of partitions in the
 /// request. This keeps large requests from being sent back to back.
-pub(crate) const PAUSE_PER_PARTITION: Duration = Duration::from_micros(10);
+pub(crate) const FETCH_DELAY_PER_PARTITION: Duration = Duration::from_micros(10);

@@ -77,10 +77,10 @@ pub struct Membership {
     /// Whether a JoinGroup was sent, so the coordinator may know this member.
     has_sent_join: bool,
     generation: i32,
-    /// `next_heartbeat_at` is when the next heartbeat is scheduled, and `last_heartbeat` is when the previous one was
+    /// `next_heartbeat_at` is when the next heartbeat is scheduled, and `last_heartbeat_at` is when the previous one was
     /// sent.
     next_heartbeat_at: Instant,
-    last_heartbeat: Instant,
+    last_heartbeat_at: Instant,
     _counted: MemberCountGuard,
     /// Set on the group leader: the partition count of each subscribed topic, and when the counts were last refreshed.
     leader_partition_counts: Option<(BTreeMap<String, i32>, Instant)>,
@@ -102,7 +102,7 @@ impl Membership {
             has_sent_join: false,
             generation: -1,
             next_heartbeat_at: now,
-            last_heartbeat: now,
+            last_heartbeat_at: now,
             leader_partition_counts: None,
         }
     }
@@ -121,9 +121,9 @@ impl Membership {
     /// Returns when [`Membership::heartbeat`] must be called next.
     #[must_use]
     pub fn next_heartbeat_at(&self) -> Instant {
-        self.client.members().heartbeat_due_at(
+        self.client.heartbeat_scheduler().heartbeat_due_at(
             self.next_heartbeat_at,
-            self.last_heartbeat,
+            self.last_heartbeat_at,
             self.options.session_timeout,
         )
     }
@@ -131,7 +131,7 @@ impl Membership {
     /// Sleeps until `wake` or until the next heartbeat is due, whichever comes first. Also returns early if another
     /// member on the same client sees a rebalance.
     pub async fn sleep_until_due(&self, wake: Instant) {
-        let rebalance = self.client.members().rebalance();
+        let rebalance = self.client.heartbeat_scheduler().wait_for_rebalance();
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(wake.min(self.next_heartbeat_at())) => {}
@@ -169,8 +169,11 @@ impl Membership {
     }
 
     fn plan_heartbeat(&mut self) {
-        self.last_heartbeat = Instant::now();
-        self.next_heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
+        self.last_heartbeat_at = Instant::now();
+        self.next_heartbeat_at = self
+            .client
+            .heartbeat_scheduler()
+            .schedule_next_heartbeat(self.last_heartbeat_at, self.options.session_timeout);
     }
 
     /// Sends a heartbeat. Returns `false` if the member must rejoin the group. The member can still commit offsets
@@ -181,14 +184,14 @@ impl Membership {
     /// Fails if the coordinator rejects the member.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         self.plan_heartbeat();
-        if self.partition_count_changed().await? {
+        if self.has_partition_count_changed().await? {
             return Ok(false);
         }
         match self.try_heartbeat().await {
             Ok(()) => Ok(true),
             Err(error) => match error.code() {
                 Some(ErrorCode::RebalanceInProgress) => {
-                    self.client.members().notify_rebalance();
+                    self.client.heartbeat_scheduler().notify_rebalance();
                     Ok(false)
                 }
                 Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
@@ -217,14 +220,14 @@ impl Membership {
         if self.member.is_empty() && !(self.has_sent_join && self.options.instance.is_some()) {
             return Ok(());
         }
-        let channel = self.coordinator(PoolId::HEARTBEATS).await?;
-        let version = channel.negotiate::<LeaveGroupRequest<'_>>(0..=i16::MAX)?;
+        let channel = self.coordinator_channel(PoolId::HEARTBEATS).await?;
+        let version = channel.negotiate_version::<LeaveGroupRequest<'_>>(0..=i16::MAX)?;
         let mut request =
             LeaveGroupRequest { group_id: Cow::Borrowed(&self.options.group), ..LeaveGroupRequest::default() };
         if version >= BATCH_LEAVE_MIN_VERSION {
             request.members.push(MemberIdentity {
                 member_id: Cow::Borrowed(&self.member),
-                group_instance_id: self.instance(),
+                group_instance_id: self.group_instance_id(),
                 ..MemberIdentity::default()
             });
         } else {
@@ -236,11 +239,11 @@ impl Membership {
         match ErrorCode::from_code(code) {
             // The member's session has already expired, so it is no longer in the group.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
-            _ => Error::check(self.error_context("leave"), code, None),
+            _ => Error::check_error_code(self.error_context("leave"), code, None),
         }
     }
 
-    fn instance(&self) -> Option<Cow<'static, str>> {
+    fn group_instance_id(&self) -> Option<Cow<'static, str>> {
         self.options.instance.clone().map(Cow::Owned)
     }
 
@@ -249,12 +252,12 @@ impl Membership {
     }
 
     /// Returns a connection to the coordinator.
-    async fn coordinator(&mut self, pool: PoolId) -> Result<Channel, Error> {
+    async fn coordinator_channel(&mut self, pool: PoolId) -> Result<Channel, Error> {
         // Take the coordinator out of the cache, and put it back only after connecting to it. If the connection fails,
         // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
+            None => self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
         let channel = self.client.channel(pool, node).await?;
         self.coordinator = Some(node);
@@ -298,7 +301,7 @@ impl Membership {
             session_timeout_ms: millis(self.options.session_timeout),
             rebalance_timeout_ms: millis(self.options.rebalance_timeout),
             member_id: Cow::Owned(self.member.clone()),
-            group_instance_id: self.instance(),
+            group_instance_id: self.group_instance_id(),
             protocol_type: Cow::Borrowed(PROTOCOL_TYPE),
             protocols: vec![JoinGroupRequestProtocol {
                 name: Cow::Borrowed(self.assignor.name()),
@@ -312,10 +315,10 @@ impl Membership {
     async fn try_join(&mut self) -> Result<Assignment, Error> {
         // Send JoinGroup on this member's dedicated connection. The response arrives only when the rebalance completes,
         // so it would delay other requests on a shared connection.
-        let channel = self.coordinator(*self.pool).await?;
+        let channel = self.coordinator_channel(*self.pool).await?;
         let request = self.join_request()?;
         self.has_sent_join = true;
-        let version = channel.negotiate::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
+        let version = channel.negotiate_version::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
         // The coordinator responds only after all other members have joined.
         let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
         let frame = channel.send_with_timeout(&request, version, timeout).await?;
@@ -323,7 +326,7 @@ impl Membership {
         if !response.member_id.is_empty() {
             self.member = response.member_id.to_string();
         }
-        Error::check(self.error_context("join"), response.error_code, None)?;
+        Error::check_error_code(self.error_context("join"), response.error_code, None)?;
         self.generation = response.generation_id;
         let assignments = match response.leader == self.member {
             true => self.perform_assignment(&response).await?,
@@ -332,10 +335,10 @@ impl Membership {
                 Vec::new()
             }
         };
-        self.sync(&channel, assignments).await
+        self.sync_group(&channel, assignments).await
     }
 
-    async fn sync(
+    async fn sync_group(
         &self,
         channel: &Channel,
         assignments: Vec<SyncGroupRequestAssignment<'_>>,
@@ -344,17 +347,17 @@ impl Membership {
             group_id: Cow::Borrowed(&self.options.group),
             generation_id: self.generation,
             member_id: Cow::Borrowed(&self.member),
-            group_instance_id: self.instance(),
+            group_instance_id: self.group_instance_id(),
             protocol_type: Some(Cow::Borrowed(PROTOCOL_TYPE)),
             protocol_name: Some(Cow::Borrowed(self.assignor.name())),
             assignments,
             ..SyncGroupRequest::default()
         };
-        let version = channel.negotiate::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
+        let version = channel.negotiate_version::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
         let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
         let frame = channel.send_with_timeout(&request, version, timeout).await?;
         let response = frame.decode()?;
-        Error::check(self.error_context("join"), response.error_code, None)?;
+        Error::check_error_code(self.error_context("join"), response.error_code, None)?;
         if response.assignment.is_empty() {
             return Ok(Assignment::default());
         }
@@ -375,7 +378,7 @@ impl Membership {
         &mut self,
         response: &JoinGroupResponse<'_>,
     ) -> Result<Vec<SyncGroupRequestAssignment<'static>>, Error> {
-        let members = self.subscriptions(response)?;
+        let members = self.decode_subscriptions(response)?;
         let topics: BTreeSet<String> = members.values().flat_map(|member| &member.topics).cloned().collect();
         let counts = self.count_partitions(topics).await?;
         // The coordinator tells a restarted static leader to skip the assignment (KIP-814). The leader then keeps the
@@ -385,11 +388,11 @@ impl Membership {
             false => self.assignor.assign(&members, &counts),
         };
         self.leader_partition_counts = Some((counts, Instant::now()));
-        shares.into_iter().map(assignment).collect()
+        shares.into_iter().map(encode_member_assignment).collect()
     }
 
     /// Decodes the subscriptions of all members.
-    fn subscriptions(&self, response: &JoinGroupResponse<'_>) -> Result<BTreeMap<String, Subscription>, Error> {
+    fn decode_subscriptions(&self, response: &JoinGroupResponse<'_>) -> Result<BTreeMap<String, Subscription>, Error> {
         let mut members = BTreeMap::new();
         for member in &response.members {
             let subscription = consumer_protocol::subscription(&member.metadata).map_err(|error| {
@@ -421,22 +424,22 @@ impl Membership {
     }
 
     async fn try_heartbeat(&mut self) -> Result<(), Error> {
-        let channel = self.coordinator(PoolId::HEARTBEATS).await?;
+        let channel = self.coordinator_channel(PoolId::HEARTBEATS).await?;
         let request = HeartbeatRequest {
             group_id: Cow::Borrowed(&self.options.group),
             generation_id: self.generation,
             member_id: Cow::Borrowed(&self.member),
-            group_instance_id: self.instance(),
+            group_instance_id: self.group_instance_id(),
             ..HeartbeatRequest::default()
         };
         let frame = self.client.send(&channel, &request).await?;
-        Error::check(self.error_context("send a heartbeat to"), frame.decode()?.error_code, None)
+        Error::check_error_code(self.error_context("send a heartbeat to"), frame.decode()?.error_code, None)
     }
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
-    async fn partition_count_changed(&mut self) -> Result<bool, Error> {
+    async fn has_partition_count_changed(&mut self) -> Result<bool, Error> {
         let Some((counts, at)) = &self.leader_partition_counts else { return Ok(false) };
-        if at.elapsed() < self.client.members().metadata_refresh_interval() {
+        if at.elapsed() < self.client.heartbeat_scheduler().metadata_refresh_interval() {
             return Ok(false);
         }
         let found = self.count_partitions(counts.keys().cloned()).await?;
@@ -447,7 +450,9 @@ impl Membership {
 }
 
 /// Encodes a member's assignment for SyncGroup.
-fn assignment((member, share): (String, Assignment)) -> Result<SyncGroupRequestAssignment<'static>, Error> {
+fn encode_member_assignment(
+    (member, share): (String, Assignment),
+) -> Result<SyncGroupRequestAssignment<'static>, Error> {
     let to_topic_partition = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
     let assigned_partitions = share.partitions.into_iter().map(to_topic_partition).collect();
     let user_data = Some(share.user_data).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);

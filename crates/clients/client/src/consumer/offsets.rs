@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Special timestamp for the log start offset.
-pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const EARLIEST_TIMESTAMP: i64 = -2;
 /// Special timestamp for the high watermark, or the last stable offset under `read_committed`.
-pub(crate) const LATEST: i64 = -1;
+pub(crate) const LATEST_TIMESTAMP: i64 = -1;
 
 impl Client {
     /// Returns the offset for `timestamp` in a partition, and the timestamp of that record. `timestamp` is in
@@ -37,7 +37,7 @@ impl Client {
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
             let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check(&*context, result.error_code, None)?;
+            Error::check_error_code(&*context, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
         self.send_to_leader(&context, topic, partition, send).await
@@ -134,7 +134,7 @@ impl Client {
     ///
     /// See [`Client::list_offset`].
     pub async fn offset_range(&self, topic: &str, partition: i32, isolation: Isolation) -> Result<(i64, i64), Error> {
-        let start = self.list_offset(topic, partition, EARLIEST, isolation).await?.0;
-        Ok((start, self.list_offset(topic, partition, LATEST, isolation).await?.0))
+        let start = self.list_offset(topic, partition, EARLIEST_TIMESTAMP, isolation).await?.0;
+        Ok((start, self.list_offset(topic, partition, LATEST_TIMESTAMP, isolation).await?.0))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::ConsumerOptions;
 use crate::error::Error;
-use crate::fetch_types::{Isolation, Key};
+use crate::fetch_types::{Isolation, TopicPartitionKey};
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -13,9 +13,9 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 /// One partition's part of a fetch response, and the position it was fetched from.
-pub(super) struct Fetched<'a, 'r> {
+pub(super) struct FetchedPartition<'a, 'r> {
     pub(super) frame: &'a Arc<ResponseFrame<FetchRequest<'static>>>,
-    pub(super) key: &'a Key,
+    pub(super) key: &'a TopicPartitionKey,
     pub(super) data: &'a PartitionData<'r>,
     pub(super) bytes: &'a [u8],
     pub(super) position: i64,
@@ -41,7 +41,10 @@ pub struct PartitionRecords {
 
 impl PartitionRecords {
     /// Finds the complete batches. The last batch in a response may be truncated.
-    pub(super) fn new(fetched: &Fetched<'_, '_>, options: &ConsumerOptions) -> Result<PartitionRecords, Error> {
+    pub(super) fn new(
+        fetched: &FetchedPartition<'_, '_>,
+        options: &ConsumerOptions,
+    ) -> Result<PartitionRecords, Error> {
         let mut rest = fetched.bytes;
         let mut next_offset = fetched.position;
         while let Ok((batch, after)) = BatchView::parse(rest) {
@@ -142,6 +145,6 @@ fn is_abort(batch: &BatchView<'_>, scratch: &mut Vec<u8>, bytes_max: usize) -> R
     Ok(first.and_then(|record| ControlType::from_key(record.key?)) == Some(ControlType::Abort))
 }
 
-fn corruption_error(key: &Key, offset: i64, reason: String) -> Error {
+fn corruption_error(key: &TopicPartitionKey, offset: i64, reason: String) -> Error {
     Error::Corrupt { topic: key.0.to_string(), partition: key.1, offset, reason }
 }

@@ -20,13 +20,13 @@ use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
 /// The member epochs that signal a join and a leave.
-const JOIN: i32 = 0;
-const LEAVE: i32 = -1;
+const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
+const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 /// Status codes in a StreamsGroupHeartbeat response. Codes 0 to 3 are reasons why the topology cannot run.
-const STALE_TOPOLOGY: i8 = 0;
-const MISSING_INTERNAL_TOPICS: i8 = 3;
+const STATUS_STALE_TOPOLOGY: i8 = 0;
+const STATUS_MISSING_INTERNAL_TOPICS: i8 = 3;
 const SHUTDOWN_APPLICATION: i8 = 4;
-const ASSIGNMENT_DELAYED: i8 = 5;
+const STATUS_ASSIGNMENT_DELAYED: i8 = 5;
 /// The short heartbeat interval that a member uses while it is waiting for tasks. The member has to poll, because the
 /// coordinator sends assignments only in heartbeat responses.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
@@ -96,7 +96,7 @@ impl StreamsMembership {
             options,
             coordinator: None,
             has_sent_heartbeat: false,
-            epoch: JOIN,
+            epoch: JOIN_GROUP_MEMBER_EPOCH,
             assigned: StreamsAssignment::default(),
             owned: StreamsAssignment::default(),
             has_missed_response: false,
@@ -136,14 +136,14 @@ impl StreamsMembership {
     /// Returns GROUP_ID_NOT_FOUND if the group has members of another type, INVALID_REQUEST if it has a different
     /// topology, and UNSUPPORTED_VERSION or [`Error::is_unsupported`] if the cluster does not support streams groups.
     pub async fn join(&mut self, stored: &BTreeMap<StreamsTask, i64>) -> Result<StreamsAssignment, Error> {
-        let mut retry = self.client.retry();
+        let mut retry = self.client.new_retry_state();
         loop {
-            if std::mem::take(&mut self.has_missed_response) || self.epoch == JOIN {
-                (self.epoch, self.assigned) = (JOIN, StreamsAssignment::default());
+            if std::mem::take(&mut self.has_missed_response) || self.epoch == JOIN_GROUP_MEMBER_EPOCH {
+                (self.epoch, self.assigned) = (JOIN_GROUP_MEMBER_EPOCH, StreamsAssignment::default());
             }
             self.owned.clone_from(&self.assigned);
             match self.send_heartbeat(Some(stored)).await {
-                Ok(()) if self.epoch != JOIN && self.assigned == self.owned => break,
+                Ok(()) if self.epoch != JOIN_GROUP_MEMBER_EPOCH && self.assigned == self.owned => break,
                 Ok(()) => {}
                 Err(error) => retry.back_off(&self.error_context("join"), error).await?,
             }
@@ -186,14 +186,18 @@ impl StreamsMembership {
         if !self.has_sent_heartbeat {
             return Ok(());
         }
-        self.epoch = JOIN;
-        let channel = self.channel().await?;
-        let frame = self.client.send(&channel, &self.request(LEAVE)).await?;
+        self.epoch = JOIN_GROUP_MEMBER_EPOCH;
+        let channel = self.coordinator_channel().await?;
+        let frame = self.client.send(&channel, &self.base_heartbeat_request(LEAVE_GROUP_MEMBER_EPOCH)).await?;
         let response = frame.decode()?;
         match ErrorCode::from_code(response.error_code) {
             // The member is already out of the group, because its session has expired or it never joined.
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => Ok(()),
-            _ => Error::check(self.error_context("leave"), response.error_code, response.error_message.as_deref()),
+            _ => Error::check_error_code(
+                self.error_context("leave"),
+                response.error_code,
+                response.error_message.as_deref(),
+            ),
         }
     }
 
@@ -209,22 +213,22 @@ impl StreamsMembership {
         format!("cannot {action} streams group {}", self.options.group)
     }
 
-    async fn channel(&mut self) -> Result<Channel, Error> {
+    async fn coordinator_channel(&mut self) -> Result<Channel, Error> {
         // Take the coordinator out of the cache, and put it back only after connecting to it. If the connection fails,
         // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
+            None => self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
         let channel = self.client.channel(PoolId::HEARTBEATS, node).await?;
         self.coordinator = Some(node);
         Ok(channel)
     }
 
-    /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN`] if the coordinator has removed the
+    /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN_GROUP_MEMBER_EPOCH`] if the coordinator has removed the
     /// member.
     async fn send_heartbeat(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
-        let channel = self.channel().await?;
+        let channel = self.coordinator_channel().await?;
         let request = self.heartbeat_request(stored);
         self.has_sent_heartbeat = true;
         // Assume the worst until a response arrives: mark the response as missed and clear the cached coordinator. Both
@@ -237,17 +241,18 @@ impl StreamsMembership {
             code,
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)
         );
-        if is_fenced && self.epoch != JOIN {
-            self.epoch = JOIN;
+        if is_fenced && self.epoch != JOIN_GROUP_MEMBER_EPOCH {
+            self.epoch = JOIN_GROUP_MEMBER_EPOCH;
             return Ok(());
         }
-        let context = self.error_context(if self.epoch == JOIN { "join" } else { "send a heartbeat to" });
-        Error::check(context, response.error_code, response.error_message.as_deref())?;
+        let context =
+            self.error_context(if self.epoch == JOIN_GROUP_MEMBER_EPOCH { "join" } else { "send a heartbeat to" });
+        Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
         (self.has_missed_response, self.coordinator) = before;
         self.apply_response(&response)
     }
 
-    fn request(&self, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
+    fn base_heartbeat_request(&self, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
         StreamsGroupHeartbeatRequest {
             group_id: Cow::Owned(self.options.group.clone()),
             member_id: Cow::Owned(self.options.member.clone()),
@@ -264,13 +269,13 @@ impl StreamsMembership {
             ..TaskOffset::default()
         };
         let mut request = StreamsGroupHeartbeatRequest {
-            active_tasks: Some(listed(&self.owned.active)),
-            standby_tasks: Some(listed(&self.owned.standby)),
-            warmup_tasks: Some(listed(&self.owned.warmup)),
+            active_tasks: Some(to_task_ids(&self.owned.active)),
+            standby_tasks: Some(to_task_ids(&self.owned.standby)),
+            warmup_tasks: Some(to_task_ids(&self.owned.warmup)),
             task_offsets: stored.map(|stored| stored.iter().map(offset).collect()),
-            ..self.request(self.epoch)
+            ..self.base_heartbeat_request(self.epoch)
         };
-        if self.epoch == JOIN {
+        if self.epoch == JOIN_GROUP_MEMBER_EPOCH {
             request.rebalance_timeout_ms =
                 i32::try_from(self.options.rebalance_timeout.as_millis()).unwrap_or(i32::MAX);
             request.process_id = Some(Cow::Owned(self.options.process.clone()));
@@ -286,9 +291,9 @@ impl StreamsMembership {
         // Null task lists mean that the assignment is unchanged.
         if response.active_tasks.is_some() {
             self.assigned = StreamsAssignment {
-                active: tasks(response.active_tasks.as_deref()),
-                standby: tasks(response.standby_tasks.as_deref()),
-                warmup: tasks(response.warmup_tasks.as_deref()),
+                active: tasks_from_ids(response.active_tasks.as_deref()),
+                standby: tasks_from_ids(response.standby_tasks.as_deref()),
+                warmup: tasks_from_ids(response.warmup_tasks.as_deref()),
             };
         }
         self.apply_status(response.status.as_deref().unwrap_or_default())
@@ -297,10 +302,11 @@ impl StreamsMembership {
     /// Handles the statuses in a heartbeat response. A status saying that the topology cannot run becomes an error only
     /// after the API timeout, because the coordinator may not yet know about a newly created topic.
     fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
-        self.is_assignment_delayed = all.iter().any(|status| status.status_code == ASSIGNMENT_DELAYED);
+        self.is_assignment_delayed = all.iter().any(|status| status.status_code == STATUS_ASSIGNMENT_DELAYED);
         let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);
-        let unready =
-            all.iter().find(|status| (STALE_TOPOLOGY..=MISSING_INTERNAL_TOPICS).contains(&status.status_code));
+        let unready = all
+            .iter()
+            .find(|status| (STATUS_STALE_TOPOLOGY..=STATUS_MISSING_INTERNAL_TOPICS).contains(&status.status_code));
         self.topology_not_ready_since = unready.map(|_| self.topology_not_ready_since.unwrap_or_else(Instant::now));
         let has_lasted =
             self.topology_not_ready_since.is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
@@ -313,7 +319,7 @@ impl StreamsMembership {
     }
 }
 
-fn listed(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
+fn to_task_ids(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
     let mut listed: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
     tasks.iter().for_each(|(subtopology, partition)| listed.entry(subtopology).or_default().push(*partition));
     let to_task_ids = |(id, partitions): (&String, _)| TaskIds {
@@ -324,7 +330,7 @@ fn listed(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
     listed.into_iter().map(to_task_ids).collect()
 }
 
-fn tasks(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsTask> {
+fn tasks_from_ids(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsTask> {
     let listed = listed.unwrap_or_default().iter();
     listed
         .flat_map(|task_ids| {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{Broker, Partition, State, TOPIC, with_broker};
+use crate::testing::{MockBroker, MockBrokerState, Partition, TOPIC, with_broker};
 use protocol::messages::fetch_response::AbortedTransaction;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::task::Poll;
 use types::{ProducerEpoch, ProducerId, Timestamp};
 
-fn batch(options: BatchOptions, values: &[&str]) -> Vec<u8> {
+fn build_batch(options: BatchOptions, values: &[&str]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for value in values {
         builder.append(&NewRecord { timestamp: Timestamp(1), value: Some(value.as_bytes()), ..NewRecord::default() });
@@ -33,18 +33,18 @@ async fn read_until_offset(consumer: &mut Consumer, end: i64) -> Result<Vec<(i64
     Ok(out)
 }
 
-fn fill_partitions(state: &mut State) {
+fn fill_partitions(state: &mut MockBrokerState) {
     for (i, codec) in Codec::ALL.iter().enumerate() {
         let options = BatchOptions { compression: Compression::new(*codec), ..BatchOptions::default() };
         let values: Vec<String> = (0..10).map(|n| format!("{} {n}", codec.name())).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        state.partitions[0].push(&batch(options, &values[..=i]));
+        state.partitions[0].push(&build_batch(options, &values[..=i]));
     }
 }
 
 #[tokio::test]
 async fn batches_of_every_codec_are_read_in_order_despite_small_fetches_and_disconnects() {
-    let prepare = |state: &mut State| {
+    let prepare = |state: &mut MockBrokerState| {
         fill_partitions(state);
         state.fetches_to_drop = 2;
     };
@@ -73,7 +73,7 @@ async fn consumer_starting_inside_a_batch_skips_the_earlier_records() {
 
 #[tokio::test]
 async fn out_of_range_position_fails_or_resets_as_configured() {
-    let prepare = |state: &mut State| {
+    let prepare = |state: &mut MockBrokerState| {
         fill_partitions(state);
         state.partitions[0].start = 3;
     };
@@ -105,13 +105,13 @@ async fn read_committed_skips_aborted_records() {
         builder.append(&NewRecord { key: Some(&kind.key()), value: Some(&value), ..NewRecord::default() });
         builder.build()
     };
-    let prepare = |state: &mut State| {
+    let prepare = |state: &mut MockBrokerState| {
         let partition = &mut state.partitions[0];
-        partition.push(&batch(transactional(1, 0), &["aborted"]));
-        partition.push(&batch(transactional(2, 0), &["kept"]));
-        partition.push(&batch(BatchOptions::default(), &["plain"]));
+        partition.push(&build_batch(transactional(1, 0), &["aborted"]));
+        partition.push(&build_batch(transactional(2, 0), &["kept"]));
+        partition.push(&build_batch(BatchOptions::default(), &["plain"]));
         partition.push(&marker(1, ControlType::Abort));
-        partition.push(&batch(transactional(1, 1), &["kept too"]));
+        partition.push(&build_batch(transactional(1, 1), &["kept too"]));
         partition.push(&marker(2, ControlType::Commit));
         partition.push(&marker(1, ControlType::Commit));
         partition.aborted =
@@ -134,7 +134,7 @@ async fn read_committed_skips_aborted_records() {
 
 #[tokio::test]
 async fn flipped_bit_is_reported_as_corruption() {
-    let prepare = |state: &mut State| {
+    let prepare = |state: &mut MockBrokerState| {
         fill_partitions(state);
         let last = state.partitions[0].log.len() - 1;
         state.partitions[0].log[last] ^= 1;
@@ -154,7 +154,8 @@ async fn flipped_bit_is_reported_as_corruption() {
 /// reset.
 #[tokio::test]
 async fn canceled_poll_loses_no_records() {
-    let prepare = |state: &mut State| state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
+    let prepare =
+        |state: &mut MockBrokerState| state.partitions[0].push(&build_batch(BatchOptions::default(), &["a", "b"]));
     with_broker(2, prepare, async |client, _| {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client, options);
@@ -182,7 +183,7 @@ async fn canceled_poll_loses_no_records() {
 }
 
 /// Sends a fetch to the current leader and lets it wait there for data. Does not process the response.
-async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
+async fn start_pending_fetch(consumer: &mut Consumer, broker: &MockBroker) {
     let before = broker.state.borrow().fetch_count;
     consumer.start_fetches().await.expect("the leader should be known");
     while broker.state.borrow().fetch_count == before {
@@ -191,8 +192,8 @@ async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
 }
 
 /// Processes the responses to all fetches in flight, and returns the records that the next poll would deliver.
-async fn drain(consumer: &mut Consumer) -> Vec<(i64, String)> {
-    while let Some(fetched) = consumer.in_flight.join_next().await {
+async fn drain_in_flight_fetches(consumer: &mut Consumer) -> Vec<(i64, String)> {
+    while let Some(fetched) = consumer.in_flight_fetches.join_next().await {
         consumer
             .handle_response(fetched.expect("the fetch task should not panic"))
             .await
@@ -215,12 +216,12 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
             let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
             consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
             start_pending_fetch(&mut consumer, &broker).await;
-            broker.state.borrow_mut().partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
+            broker.state.borrow_mut().partitions[0].push(&build_batch(BatchOptions::default(), &["a", "b"]));
             broker.state.borrow_mut().partitions[0].leader_change_count = 1;
             // Another user of the client, such as a producer, learns of the new leader.
             client.refresh_all().await.expect("metadata");
             start_pending_fetch(&mut consumer, &broker).await;
-            assert_eq!(drain(&mut consumer).await, [(0, "a".to_owned()), (1, "b".to_owned())]);
+            assert_eq!(drain_in_flight_fetches(&mut consumer).await, [(0, "a".to_owned()), (1, "b".to_owned())]);
             assert_eq!(consumer.position(TOPIC, 0), Some(2));
         },
     )
@@ -231,8 +232,8 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
 /// out of range, and the consumer would reset its position.
 #[tokio::test]
 async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
-    let prepare = |state: &mut State| {
-        state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
+    let prepare = |state: &mut MockBrokerState| {
+        state.partitions[0].push(&build_batch(BatchOptions::default(), &["a", "b"]));
         state.partitions[0].leader_change_count = 1;
     };
     with_broker(1, prepare, async |client, broker| {
@@ -240,11 +241,11 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
         let mut consumer = Consumer::new(client.clone(), options);
         consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
         start_pending_fetch(&mut consumer, &broker).await;
-        assert_eq!(drain(&mut consumer).await.len(), 2);
+        assert_eq!(drain_in_flight_fetches(&mut consumer).await.len(), 2);
         broker.state.borrow_mut().partitions[0] = Partition::default();
         client.refresh_all().await.expect("metadata");
         consumer.start_fetches().await.expect("the metadata should name a leader");
-        assert_eq!(drain(&mut consumer).await, []);
+        assert_eq!(drain_in_flight_fetches(&mut consumer).await, []);
         assert_eq!(consumer.position(TOPIC, 0), Some(2));
     })
     .await;
@@ -286,7 +287,7 @@ async fn idle_consumers_share_one_fetch() {
             rest(&mut consumers, Duration::from_secs(60)).await;
             let fetch_count = broker.state.borrow().fetch_count - before;
             assert!((6..=14).contains(&fetch_count), "{fetch_count} requests in a minute");
-            broker.state.borrow_mut().partitions[1].push(&batch(BatchOptions::default(), &["a"]));
+            broker.state.borrow_mut().partitions[1].push(&build_batch(BatchOptions::default(), &["a"]));
             for consumer in consumers.iter_mut().skip(1).step_by(2) {
                 let mut read = Vec::new();
                 while read.is_empty() {

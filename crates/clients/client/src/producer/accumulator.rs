@@ -47,7 +47,7 @@ impl BatchOutcome {
 }
 
 /// A batch, tracked from its first record until it is acknowledged.
-pub(super) struct Batch {
+pub(super) struct ProducerBatch {
     builder: BatchBuilder,
     /// The encoded batch, set on the first send. Retries send the same bytes.
     pub(super) bytes: Option<Arc<Vec<u8>>>,
@@ -59,8 +59,8 @@ pub(super) struct Batch {
     buffered_bytes: usize,
 }
 
-impl Batch {
-    fn records(&self) -> i32 {
+impl ProducerBatch {
+    fn record_count(&self) -> i32 {
         self.builder.record_count()
     }
 
@@ -70,34 +70,34 @@ impl Batch {
     }
 
     /// Returns whether this batch comes after `other` in the partition's order.
-    fn is_after(&self, other: &Batch) -> bool {
+    fn is_after(&self, other: &ProducerBatch) -> bool {
         self.opened_at > other.opened_at || (self.opened_at == other.opened_at && self.sequence > other.sequence)
     }
 
     /// Returns the size in bytes: uncompressed until the batch is built, encoded afterwards.
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn size_in_bytes(&self) -> usize {
         self.bytes.as_ref().map_or(self.builder.uncompressed_size(), |bytes| bytes.len())
     }
 }
 
 /// A partition's batches.
 #[derive(Default)]
-pub(super) struct Queue {
-    open: Option<Batch>,
-    ready: VecDeque<Batch>,
+pub(super) struct PartitionQueue {
+    open: Option<ProducerBatch>,
+    ready: VecDeque<ProducerBatch>,
     next_sequence: i32,
     /// A producer epoch that applies only to this partition. `None` until [`Accumulator::bump_epoch_and_resequence`]
     /// raises the epoch for the partition.
     epoch: Option<ProducerEpoch>,
-    pub(super) in_flight: usize,
+    pub(super) in_flight_batches: usize,
     /// Set when one of the partition's batches must be retried. No further batch of the partition is sent until all of
     /// its in-flight batches have completed.
     pub(super) is_recovering: bool,
     pub(super) retry_at: Option<Instant>,
 }
 
-struct Topic {
-    partitions: Vec<Queue>,
+struct TopicQueues {
+    partitions: Vec<PartitionQueue>,
     /// The partition that receives records without a key until a batch is full (KIP-794).
     sticky_partition: usize,
     sticky_bytes: usize,
@@ -123,7 +123,7 @@ pub(super) struct Accumulator {
     options: ProducerOptions,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
-    topics: BTreeMap<Arc<str>, Topic>,
+    topics: BTreeMap<Arc<str>, TopicQueues>,
     buffered_bytes: usize,
     /// Number of unacknowledged batches, including open ones.
     outstanding_batches: usize,
@@ -157,13 +157,13 @@ impl Accumulator {
         if count == 0 {
             return Err(Error::Invalid(format!("topic {topic} has no partitions")));
         }
-        let known = self.topics.entry(Arc::from(topic)).or_insert_with(|| Topic {
+        let known = self.topics.entry(Arc::from(topic)).or_insert_with(|| TopicQueues {
             partitions: Vec::new(),
             sticky_partition: 0,
             sticky_bytes: 0,
         });
         let count = count.max(known.partitions.len());
-        known.partitions.resize_with(count, Queue::default);
+        known.partitions.resize_with(count, PartitionQueue::default);
         Ok(())
     }
 
@@ -233,13 +233,13 @@ impl Accumulator {
 
     /// Starts a flush: until no batch is outstanding, every open or new batch is ready to send without waiting for
     /// `linger.ms`.
-    pub(super) fn flush(&mut self) {
+    pub(super) fn begin_flush(&mut self) {
         self.is_flushing = self.outstanding_batches > 0;
     }
 
     pub(super) fn close(&mut self) {
         self.is_closing = true;
-        self.flush();
+        self.begin_flush();
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -259,7 +259,7 @@ impl Accumulator {
     }
 
     /// Returns the partitions that have a batch to send now, and when the next batch becomes ready.
-    pub(super) fn ready(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
+    pub(super) fn ready_partitions(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
         let per_partition_max =
             if self.options.idempotent || self.options.acks.code() == 0 { self.options.max_in_flight } else { 1 };
         let urgent = self.is_flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
@@ -268,7 +268,8 @@ impl Accumulator {
         let mut later = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
         for (name, topic) in &mut self.topics {
             for (index, queue) in topic.partitions.iter_mut().enumerate() {
-                let blocked = queue.in_flight >= per_partition_max || (queue.is_recovering && queue.in_flight > 0);
+                let blocked = queue.in_flight_batches >= per_partition_max
+                    || (queue.is_recovering && queue.in_flight_batches > 0);
                 let due = queue.open.as_ref().map(|batch| batch.opened_at + self.options.linger);
                 if urgent || due.is_some_and(|due| due <= now) {
                     queue.ready.extend(queue.open.take());
@@ -288,24 +289,24 @@ impl Accumulator {
 
     /// Takes the partition's first ready batch and counts it as in flight. Returns `None` if no batch is ready or the
     /// first one is larger than `size_max` bytes.
-    pub(super) fn take_batch(&mut self, topic: &str, partition: i32, size_max: usize) -> Option<Batch> {
-        let queue = self.queue(topic, partition)?;
-        if queue.ready.front()?.size() > size_max {
+    pub(super) fn take_batch(&mut self, topic: &str, partition: i32, size_max: usize) -> Option<ProducerBatch> {
+        let queue = self.partition_queue_mut(topic, partition)?;
+        if queue.ready.front()?.size_in_bytes() > size_max {
             return None;
         }
         let batch = queue.ready.pop_front()?;
-        queue.in_flight += 1;
+        queue.in_flight_batches += 1;
         Some(batch)
     }
 
-    fn queue(&mut self, topic: &str, partition: i32) -> Option<&mut Queue> {
+    fn partition_queue_mut(&mut self, topic: &str, partition: i32) -> Option<&mut PartitionQueue> {
         self.topics.get_mut(topic)?.partitions.get_mut(usize::try_from(partition).ok()?)
     }
 
     /// Requeues a batch for a retry at `retry_at`, ahead of all later batches.
-    pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: Batch, retry_at: Instant) {
-        let Some(queue) = self.queue(topic, partition) else { return };
-        queue.in_flight -= 1;
+    pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: ProducerBatch, retry_at: Instant) {
+        let Some(queue) = self.partition_queue_mut(topic, partition) else { return };
+        queue.in_flight_batches -= 1;
         queue.is_recovering = true;
         queue.retry_at = Some(retry_at);
         let at = queue.ready.iter().position(|other| other.is_after(&batch)).unwrap_or(queue.ready.len());
@@ -313,19 +314,19 @@ impl Accumulator {
     }
 
     /// Completes a batch that was appended at `base_offset`.
-    pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &Batch, base_offset: i64) {
-        if let Some(queue) = self.queue(topic, partition) {
-            queue.in_flight -= 1;
-            queue.is_recovering &= queue.in_flight > 0;
+    pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &ProducerBatch, base_offset: i64) {
+        if let Some(queue) = self.partition_queue_mut(topic, partition) {
+            queue.in_flight_batches -= 1;
+            queue.is_recovering &= queue.in_flight_batches > 0;
         }
-        self.acknowledged_count += u64::from(batch.records().unsigned_abs());
+        self.acknowledged_count += u64::from(batch.record_count().unsigned_abs());
         self.finish_batch(batch, Ok(base_offset));
     }
 
     /// Fails a batch. With idempotence this is fatal, because later batches would have a sequence gap.
-    pub(super) fn fail_batch(&mut self, topic: &str, partition: i32, batch: &Batch, error: Error) {
-        if let Some(queue) = self.queue(topic, partition) {
-            queue.in_flight -= 1;
+    pub(super) fn fail_batch(&mut self, topic: &str, partition: i32, batch: &ProducerBatch, error: Error) {
+        if let Some(queue) = self.partition_queue_mut(topic, partition) {
+            queue.in_flight_batches -= 1;
         }
         self.finish_batch(batch, Err(error.clone()));
         if self.options.idempotent {
@@ -349,9 +350,9 @@ impl Accumulator {
     /// Returns whether the in-flight `batch` may have reached the leader ahead of an earlier batch of the same
     /// partition. That can happen if the earlier batch is waiting for a retry or is still in flight to the previous
     /// leader. It cannot happen if `batch` is the oldest batch and the only one in flight.
-    pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &Batch) -> bool {
-        let waits = |queue: &Queue| queue.ready.front().is_some_and(|first| batch.is_after(first));
-        self.queue(topic, partition).is_some_and(|queue| queue.in_flight > 1 || waits(queue))
+    pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &ProducerBatch) -> bool {
+        let waits = |queue: &PartitionQueue| queue.ready.front().is_some_and(|first| batch.is_after(first));
+        self.partition_queue_mut(topic, partition).is_some_and(|queue| queue.in_flight_batches > 1 || waits(queue))
     }
 
     /// Bumps a partition's producer epoch and renumbers its pending batches from sequence 0, after the leader has lost
@@ -363,12 +364,12 @@ impl Accumulator {
     pub(super) fn bump_epoch_and_resequence(
         &mut self,
         (topic, partition): (&str, i32),
-        first: &mut Batch,
+        first: &mut ProducerBatch,
         known: &[ProducerDescription],
     ) -> bool {
         let (id, epoch) = (self.producer_id, self.producer_epoch);
         let Some(known) = known.iter().find(|known| known.producer_id == id.0) else { return false };
-        let Some(queue) = self.queue(topic, partition) else { return false };
+        let Some(queue) = self.partition_queue_mut(topic, partition) else { return false };
         let epoch = queue.epoch.unwrap_or(epoch).0;
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
@@ -383,7 +384,7 @@ impl Accumulator {
         for batch in [first].into_iter().chain(&mut queue.ready).chain(&mut queue.open) {
             batch.builder.set_producer_state(epoch, queue.next_sequence);
             (batch.sequence, batch.bytes) = (queue.next_sequence, None);
-            queue.next_sequence = increment_sequence(queue.next_sequence, batch.records());
+            queue.next_sequence = increment_sequence(queue.next_sequence, batch.record_count());
         }
         true
     }
@@ -414,7 +415,7 @@ impl Accumulator {
         (self.fatal_error, self.error) = (None, None);
     }
 
-    fn finish_batch(&mut self, batch: &Batch, result: Result<i64, Error>) {
+    fn finish_batch(&mut self, batch: &ProducerBatch, result: Result<i64, Error>) {
         self.outstanding_batches -= 1;
         self.is_flushing &= self.outstanding_batches > 0;
         self.buffered_bytes -= batch.buffered_bytes;
@@ -425,8 +426,8 @@ impl Accumulator {
     }
 }
 
-fn new_batch(options: BatchOptions) -> Batch {
-    Batch {
+fn new_batch(options: BatchOptions) -> ProducerBatch {
+    ProducerBatch {
         builder: BatchBuilder::new(options),
         bytes: None,
         outcome: Arc::new(BatchOutcome::default()),

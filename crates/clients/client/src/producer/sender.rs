@@ -1,8 +1,8 @@
 //! Sender task: drains the accumulator. Each broker has its own queue, so an unresponsive broker does not block the
 //! others.
 
-use super::accumulator::Batch;
-use super::transaction::Transactions;
+use super::accumulator::ProducerBatch;
+use super::transaction::TransactionManager;
 use super::{ProducerOptions, ProducerShared};
 use crate::admin::{Admin, ProducerDescription};
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
@@ -32,7 +32,7 @@ struct PartitionBatch {
     topic: Arc<str>,
     topic_id: Uuid,
     partition: i32,
-    batch: Batch,
+    batch: ProducerBatch,
 }
 
 /// The result of one Produce request.
@@ -43,9 +43,9 @@ struct ProduceCompletion {
     response: Result<Option<ProduceFrame>, Error>,
 }
 
-struct Node {
+struct BrokerQueue {
     requests: mpsc::Sender<Vec<PartitionBatch>>,
-    in_flight: usize,
+    in_flight_requests: usize,
 }
 
 pub(super) struct Sender {
@@ -53,12 +53,12 @@ pub(super) struct Sender {
     pool: OwnedConnectionPool,
     shared: Arc<ProducerShared>,
     options: ProducerOptions,
-    nodes: BTreeMap<i32, Node>,
+    nodes: BTreeMap<i32, BrokerQueue>,
     completion_rx: CompletionReceiver,
     completion_tx: CompletionSender,
     /// Batches that the leader rejected as out of order even though no earlier batch was pending, each with the
     /// leader's error. There is at most one such batch per partition.
-    out_of_order: Vec<(PartitionBatch, Error)>,
+    out_of_order_batches: Vec<(PartitionBatch, Error)>,
 }
 
 /// Receives the results of Produce requests. The results are boxed to save memory: a channel reserves space for many
@@ -78,7 +78,7 @@ impl Sender {
             nodes: BTreeMap::new(),
             completion_rx,
             completion_tx,
-            out_of_order: Vec::new(),
+            out_of_order_batches: Vec::new(),
         }
     }
 
@@ -95,14 +95,14 @@ impl Sender {
                 () = tokio::time::sleep_until(wake) => {}
                 completion = self.completion_rx.recv() => {
                     if let Some(completion) = completion {
-                        self.complete(*completion);
+                        self.handle_completion(*completion);
                     }
                 }
             }
             while let Ok(completion) = self.completion_rx.try_recv() {
-                self.complete(*completion);
+                self.handle_completion(*completion);
             }
-            while let Some((sent, rejection)) = self.out_of_order.pop() {
+            while let Some((sent, rejection)) = self.out_of_order_batches.pop() {
                 self.recover_from_data_loss(sent, &rejection).await;
                 self.shared.wake_callers.notify_waiters();
             }
@@ -145,11 +145,11 @@ impl Sender {
     /// which the sender should check for ready batches again.
     async fn send_ready(&mut self) -> Option<Instant> {
         loop {
-            let (ready, next) = self.shared.accumulator.lock().ready(Instant::now());
+            let (ready, next) = self.shared.accumulator.lock().ready_partitions(Instant::now());
             let (by_node, again) = self.group_by_leader(ready).await;
             let mut sent = false;
             for (node, partitions) in by_node {
-                let in_flight = self.nodes.get(&node).map_or(0, |node| node.in_flight);
+                let in_flight = self.nodes.get(&node).map_or(0, |node| node.in_flight_requests);
                 if in_flight < self.options.max_in_flight {
                     sent |= self.send_to_node(node, &partitions).await;
                 }
@@ -203,7 +203,7 @@ impl Sender {
             let size_max = if batches.is_empty() { usize::MAX } else { remaining_bytes };
             let next_batch = self.shared.accumulator.lock().take_batch(topic, *partition, size_max);
             let Some(batch) = next_batch else { continue };
-            remaining_bytes = remaining_bytes.saturating_sub(batch.size());
+            remaining_bytes = remaining_bytes.saturating_sub(batch.size_in_bytes());
             let topic_id = metadata.topics.get(&**topic).map_or(Uuid::ZERO, |topic| topic.id);
             batches.push(PartitionBatch { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
         }
@@ -221,18 +221,18 @@ impl Sender {
                 completion_tx: self.completion_tx.clone(),
             };
             tokio::spawn(worker.run(receiver));
-            Node { requests, in_flight: 0 }
+            BrokerQueue { requests, in_flight_requests: 0 }
         });
-        known.in_flight += 1;
+        known.in_flight_requests += 1;
         if known.requests.send(batches).await.is_err() {
             tracing::error!(node, "the producer's sender task for a broker exited");
         }
         true
     }
 
-    fn complete(&mut self, completion: ProduceCompletion) {
+    fn handle_completion(&mut self, completion: ProduceCompletion) {
         if let Some(node) = self.nodes.get_mut(&completion.node) {
-            node.in_flight -= 1;
+            node.in_flight_requests -= 1;
         }
         match completion.response {
             Ok(None) => {
@@ -290,7 +290,7 @@ impl Sender {
                 let error = Error::broker(context(), result.error_code, Some(message.trim_start_matches("; ")));
                 let has_own_epochs = self.options.idempotent && self.shared.transactions.is_none();
                 if has_own_epochs && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) {
-                    self.out_of_order.push((sent, error));
+                    self.out_of_order_batches.push((sent, error));
                 } else {
                     self.retry_or_fail(vec![sent], &error);
                 }
@@ -336,14 +336,14 @@ struct BrokerSender {
     client: Client,
     pool: PoolId,
     options: ProducerOptions,
-    transactions: Option<Arc<Transactions>>,
+    transactions: Option<Arc<TransactionManager>>,
     completion_tx: CompletionSender,
 }
 
 impl BrokerSender {
     async fn run(self, mut requests: mpsc::Receiver<Vec<PartitionBatch>>) {
         while let Some(mut batches) = requests.recv().await {
-            match self.start(&mut batches).await {
+            match self.start_produce_request(&mut batches).await {
                 Ok(Some(in_flight)) => {
                     let (node, completed) = (self.node, self.completion_tx.clone());
                     tokio::spawn(async move {
@@ -353,22 +353,25 @@ impl BrokerSender {
                         let _ = completed.send(Box::new(ProduceCompletion { node, batches, response })).await;
                     });
                 }
-                Ok(None) => self.report(batches, Ok(None)).await,
-                Err(error) => self.report(batches, Err(error)).await,
+                Ok(None) => self.report_completion(batches, Ok(None)).await,
+                Err(error) => self.report_completion(batches, Err(error)).await,
             }
         }
     }
 
-    async fn report(&self, batches: Vec<PartitionBatch>, response: Result<Option<ProduceFrame>, Error>) {
+    async fn report_completion(&self, batches: Vec<PartitionBatch>, response: Result<Option<ProduceFrame>, Error>) {
         let _ = self.completion_tx.send(Box::new(ProduceCompletion { node: self.node, batches, response })).await;
     }
 
-    async fn start(&self, batches: &mut [PartitionBatch]) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
+    async fn start_produce_request(
+        &self,
+        batches: &mut [PartitionBatch],
+    ) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
         let channel = self.client.channel(self.pool, self.node).await?;
-        let version = self.version(&channel, batches)?;
+        let version = self.select_produce_version(&channel, batches)?;
         if let Some(transactions) = &self.transactions {
             let partitions: Vec<_> = batches.iter().map(|sent| (Arc::clone(&sent.topic), sent.partition)).collect();
-            transactions.include(&partitions).await?;
+            transactions.add_partitions(&partitions).await?;
         }
         let timeout = self.client.options().channel.request_timeout;
         let built: Vec<Arc<Vec<u8>>> = batches.iter_mut().map(|sent| sent.batch.build()).collect();
@@ -397,15 +400,15 @@ impl BrokerSender {
             channel.send_one_way(&request, version).await?;
             return Ok(None);
         }
-        Ok(Some(channel.start(&request, version, timeout).await?.rebind_lifetime()))
+        Ok(Some(channel.start_request(&request, version, timeout).await?.rebind_lifetime()))
     }
 
-    fn version(&self, channel: &Channel, batches: &[PartitionBatch]) -> Result<i16, Error> {
+    fn select_produce_version(&self, channel: &Channel, batches: &[PartitionBatch]) -> Result<i16, Error> {
         let with_ids = batches.iter().all(|sent| sent.topic_id != Uuid::ZERO);
         let allowed = self.transactions.as_ref().map_or(i16::MAX, |transactions| transactions.produce_version_max());
         let newest = if with_ids { allowed } else { allowed.min(TOPIC_IDS_MIN_VERSION - 1) };
         // Version 3 is the first to support message format v2, and version 7 the first to support zstd (KIP-110).
         let oldest = if self.options.compression.codec == Codec::Zstd { 7 } else { 3 };
-        Ok(channel.negotiate::<ProduceRequest<'_>>(oldest..=newest)?)
+        Ok(channel.negotiate_version::<ProduceRequest<'_>>(oldest..=newest)?)
     }
 }

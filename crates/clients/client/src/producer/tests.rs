@@ -1,13 +1,13 @@
 mod transactions;
 
 use super::*;
-use crate::testing::{Broker, ProduceFault, TOPIC, with_broker};
+use crate::testing::{MockBroker, ProduceFault, TOPIC, with_broker};
 use record::Codec;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// Returns options with one record per batch, so that many requests are in flight.
-fn one_record_batches() -> ProducerOptions {
+fn one_record_per_batch_options() -> ProducerOptions {
     ProducerOptions { batch_bytes: 1, linger: Duration::ZERO, ..ProducerOptions::default() }
 }
 
@@ -23,7 +23,7 @@ fn expected_numbers(count: u32) -> Vec<String> {
     (0..count).map(|i| i.to_string()).collect()
 }
 
-fn values(broker: &Rc<Broker>, partition: usize) -> Vec<String> {
+fn partition_values(broker: &Rc<MockBroker>, partition: usize) -> Vec<String> {
     broker.state.borrow().partitions[partition].values()
 }
 
@@ -43,12 +43,13 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
         CloseAfterAppend,
         Code(ErrorCode::RequestTimedOut),
     ];
-    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from(faults);
+    let prepare = |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from(faults);
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 100).await;
         producer.flush().await.expect("all records should be appended");
-        assert_eq!(values(&broker, 0), expected_numbers(100));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(100));
         assert_eq!(producer.acknowledged_count(), 100);
         assert!(broker.state.borrow().faults.is_empty());
     })
@@ -60,14 +61,14 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
 /// cannot have overtaken another batch.
 #[tokio::test]
 async fn batch_is_considered_out_of_order_only_while_an_earlier_batch_may_be_pending() {
-    let mut accumulator = Accumulator::new(one_record_batches(), ProducerId(77), ProducerEpoch(0));
+    let mut accumulator = Accumulator::new(one_record_per_batch_options(), ProducerId(77), ProducerEpoch(0));
     accumulator.set_partitions(TOPIC, 1).expect("the partition count should be accepted");
     for value in [b"a", b"b"] {
         let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
-        accumulator.append(TOPIC, Some(0), &record.record()).expect("the record should be accepted");
+        accumulator.append(TOPIC, Some(0), &record.to_new_record()).expect("the record should be accepted");
     }
-    accumulator.flush();
-    accumulator.ready(tokio::time::Instant::now());
+    accumulator.begin_flush();
+    accumulator.ready_partitions(tokio::time::Instant::now());
     let take =
         |accumulator: &mut Accumulator| accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch should be ready");
     let (first, second) = (take(&mut accumulator), take(&mut accumulator));
@@ -90,26 +91,28 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
         ProduceFault::None,
         ProduceFault::CloseBeforeAppend,
     ];
-    let prepare = |state: &mut crate::testing::State| {
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
         state.faults = VecDeque::from(faults);
         state.unsupported_apis = vec![ApiKey::InitProducerId];
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 20).await;
         producer.flush().await.expect("all records should be appended");
-        assert_eq!(values(&broker, 0), expected_numbers(20));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(20));
     })
     .await;
 }
 
 #[tokio::test]
 async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
-    let prepare = |state: &mut crate::testing::State| {
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
         state.faults = VecDeque::from([ProduceFault::None, ProduceFault::Code(ErrorCode::TopicAuthorizationFailed)]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         let mut deliveries = Vec::new();
         for value in ["a", "b", "c", "d"] {
             let record = ProducerRecord { value: Some(value.as_bytes()), ..ProducerRecord::default() };
@@ -129,16 +132,17 @@ async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
             .map(drop)
             .expect_err("the producer should be in a fatal state");
         assert_eq!(send_error.code(), Some(ErrorCode::TopicAuthorizationFailed));
-        assert_eq!(values(&broker, 0), ["a"]);
+        assert_eq!(partition_values(&broker, 0), ["a"]);
     })
     .await;
 }
 
 #[tokio::test]
 async fn send_blocks_when_buffer_is_full() {
-    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse; 5]);
+    let prepare =
+        |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from([ProduceFault::NoResponse; 5]);
     with_broker(1, prepare, async |client, broker| {
-        let options = ProducerOptions { buffer_bytes: 2000, ..one_record_batches() };
+        let options = ProducerOptions { buffer_bytes: 2000, ..one_record_per_batch_options() };
         let producer = Producer::new(client, options).await.expect("the producer should be created");
         let value = [b'x'; 500];
         let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
@@ -161,21 +165,24 @@ async fn send_blocks_when_buffer_is_full() {
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_request_is_retried_and_appended_once() {
-    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse]);
+    let prepare =
+        |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from([ProduceFault::NoResponse]);
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 3).await;
         producer.flush().await.expect("all records should be appended");
-        assert_eq!(values(&broker, 0), expected_numbers(3));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(3));
     })
     .await;
 }
 
 #[tokio::test]
 async fn leaderless_partition_does_not_block_sends_to_other_partitions() {
-    let prepare = |state: &mut crate::testing::State| state.partitions[0].is_leaderless = true;
+    let prepare = |state: &mut crate::testing::MockBrokerState| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         let record =
             |partition| ProducerRecord { partition: Some(partition), value: Some(b"a"), ..ProducerRecord::default() };
         let waiting = producer.send(TOPIC, &record(0)).await.expect("the record should be accepted");
@@ -212,7 +219,7 @@ async fn key_partitioning_matches_java_producer() {
             }
             producer.flush().await.expect("all records should be appended");
             for partition in 0..5 {
-                for key in values(&broker, partition) {
+                for key in partition_values(&broker, partition) {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
                 }
             }
@@ -237,14 +244,14 @@ async fn key_partitioning_matches_java_producer() {
 #[tokio::test]
 async fn negotiates_versions_with_kafka_2_1_broker() {
     let newest = [(0, 7), (1, 10), (2, 4), (3, 7), (18, 2), (22, 1)];
-    let prepare = |state: &mut crate::testing::State| state.max_versions = newest.into_iter().collect();
+    let prepare = |state: &mut crate::testing::MockBrokerState| state.max_versions = newest.into_iter().collect();
     with_broker(1, prepare, async |client, broker| {
         let compression = Compression::new(Codec::Zstd);
         let options = ProducerOptions { compression, ..ProducerOptions::default() };
         let producer = Producer::new(client, options).await.expect("the producer should be created");
         send_numbers(&producer, 0, 10).await;
         producer.flush().await.expect("all records should be appended");
-        assert_eq!(values(&broker, 0), expected_numbers(10));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(10));
         let seen = broker.state.borrow().versions_seen.clone();
         assert_eq!((seen[&0], seen[&3], seen[&18], seen[&22]), (7, 7, 2, 1));
     })
@@ -257,14 +264,14 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
         1,
         |_| {},
         async |client, broker| {
-            let options = ProducerOptions { acks: Acks::None, ..one_record_batches() };
+            let options = ProducerOptions { acks: Acks::None, ..one_record_per_batch_options() };
             let producer = Producer::new(client, options).await.expect("the producer should be created");
             send_numbers(&producer, 0, 50).await;
             producer.flush().await.expect("all records should be sent");
             while broker.state.borrow().produce_count < 50 {
                 tokio::task::yield_now().await;
             }
-            assert_eq!(values(&broker, 0), expected_numbers(50));
+            assert_eq!(partition_values(&broker, 0), expected_numbers(50));
         },
     )
     .await;
@@ -275,11 +282,12 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
 #[tokio::test(start_paused = true)]
 async fn persistent_out_of_order_sequence_is_fatal() {
     let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
-    let prepare = |state: &mut crate::testing::State| {
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
         state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
         let error = producer.flush().await.expect_err("the batch should fail to append");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
@@ -290,9 +298,10 @@ async fn persistent_out_of_order_sequence_is_fatal() {
 
 #[tokio::test]
 async fn producer_continues_after_unclean_election_loses_records() {
-    let prepare = |_: &mut crate::testing::State| {};
+    let prepare = |_: &mut crate::testing::MockBrokerState| {};
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         let send = async |from, to| {
             send_numbers(&producer, from, to).await;
             producer.flush().await.expect("all records should be appended");
@@ -306,7 +315,7 @@ async fn producer_continues_after_unclean_election_loses_records() {
             broker.state.borrow_mut().partitions[0] = behind.clone();
         }
         send(3, 20).await;
-        assert_eq!(values(&broker, 0), expected_numbers(20));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(20));
     })
     .await;
 }
@@ -315,16 +324,17 @@ async fn producer_continues_after_unclean_election_loses_records() {
 /// one.
 #[tokio::test]
 async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
-    let prepare = |state: &mut crate::testing::State| {
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
         state.faults =
             VecDeque::from([ProduceFault::CloseAfterAppend, ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
+        let producer =
+            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
         let error = producer.flush().await.expect_err("a batch with an unknown outcome should fail");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(values(&broker, 0), expected_numbers(1));
+        assert_eq!(partition_values(&broker, 0), expected_numbers(1));
     })
     .await;
 }

@@ -27,13 +27,13 @@ use tokio::time::Duration;
 use types::{ProducerEpoch, ProducerId};
 
 /// The name of the cluster feature whose finalized level selects the transaction protocol.
-const FEATURE: &str = "transaction.version";
+const TRANSACTION_VERSION_FEATURE: &str = "transaction.version";
 const TRANSACTION_V2_LEVEL: i16 = 2;
 /// The highest API versions that the transaction protocol before KIP-890 (transaction version 1) may use.
-const TV1_PRODUCE_VERSION: i16 = 11;
-const TV1_ADD_PARTITIONS_VERSION: i16 = 3;
-const TV1_END_TXN_VERSION: i16 = 4;
-const TV1_OFFSET_COMMIT_VERSION: i16 = 4;
+const TV1_MAX_PRODUCE_VERSION: i16 = 11;
+const TV1_MAX_ADD_PARTITIONS_VERSION: i16 = 3;
+const TV1_MAX_END_TXN_VERSION: i16 = 4;
+const TV1_MAX_OFFSET_COMMIT_VERSION: i16 = 4;
 /// The last TxnOffsetCommit version that identifies topics by name.
 const TOPIC_NAMES_MAX_VERSION: i16 = 5;
 /// First InitProducerId version that carries the current producer ID and epoch (KIP-360).
@@ -52,7 +52,7 @@ pub struct TransactionOptions {
 /// A producer id with its epoch.
 pub(super) type ProducerIdAndEpoch = (ProducerId, ProducerEpoch);
 
-struct State {
+struct TransactionState {
     producer: ProducerIdAndEpoch,
     /// The cached node ID of the coordinator.
     coordinator: Option<i32>,
@@ -65,20 +65,21 @@ struct State {
 }
 
 /// The transaction state of one producer.
-pub(super) struct Transactions {
+pub(super) struct TransactionManager {
     client: Client,
     pool: OwnedConnectionPool,
     options: TransactionOptions,
     /// Whether Produce requests add partitions to the transaction implicitly (KIP-890).
     is_transaction_v2: bool,
-    state: Mutex<State>,
+    state: Mutex<TransactionState>,
 }
 
-impl Transactions {
+impl TransactionManager {
     /// Initializes the transactional ID, fencing its previous producer.
-    pub(super) async fn start(client: &Client, options: TransactionOptions) -> Result<Transactions, Error> {
-        let is_transaction_v2 = client.any_channel().await?.feature_level(FEATURE) >= TRANSACTION_V2_LEVEL;
-        let state = State {
+    pub(super) async fn start(client: &Client, options: TransactionOptions) -> Result<TransactionManager, Error> {
+        let is_transaction_v2 =
+            client.any_channel().await?.feature_level(TRANSACTION_VERSION_FEATURE) >= TRANSACTION_V2_LEVEL;
+        let state = TransactionState {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
             coordinator: None,
             is_open: false,
@@ -86,8 +87,8 @@ impl Transactions {
             partitions: BTreeSet::new(),
         };
         let (client, pool) = (client.clone(), client.new_pool());
-        let transactions = Transactions { client, pool, options, is_transaction_v2, state: Mutex::new(state) };
-        transactions.renew().await?;
+        let transactions = TransactionManager { client, pool, options, is_transaction_v2, state: Mutex::new(state) };
+        transactions.bump_epoch().await?;
         Ok(transactions)
     }
 
@@ -95,13 +96,13 @@ impl Transactions {
         &self.options.id
     }
 
-    pub(super) fn producer(&self) -> ProducerIdAndEpoch {
+    pub(super) fn producer_id_and_epoch(&self) -> ProducerIdAndEpoch {
         self.state.lock().producer
     }
 
     /// Returns the highest Produce version that the protocol in use allows.
     pub(super) fn produce_version_max(&self) -> i16 {
-        if self.is_transaction_v2 { i16::MAX } else { TV1_PRODUCE_VERSION }
+        if self.is_transaction_v2 { i16::MAX } else { TV1_MAX_PRODUCE_VERSION }
     }
 
     /// Returns whether the producer must bump its epoch explicitly after a gap in its sequence numbers. This is the
@@ -120,7 +121,7 @@ impl Transactions {
     }
 
     /// Notes that records or offsets are about to be added to the current transaction. Fails if no transaction is open.
-    pub(super) fn join(&self) -> Result<(), Error> {
+    pub(super) fn mark_transaction_started(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if !state.is_open {
             return Err(Error::Invalid("no transaction is open: begin one first".to_owned()));
@@ -130,9 +131,9 @@ impl Transactions {
     }
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
-    pub(super) async fn renew(&self) -> Result<(), Error> {
+    pub(super) async fn bump_epoch(&self) -> Result<(), Error> {
         let context = format!("cannot get a producer ID for transactional ID {}", self.options.id);
-        let (id, epoch) = self.producer();
+        let (id, epoch) = self.producer_id_and_epoch();
         let attempt = async || {
             let request = |version: i16| InitProducerIdRequest {
                 transactional_id: Some(Cow::Borrowed(&*self.options.id)),
@@ -143,7 +144,7 @@ impl Transactions {
             };
             let frame = self.send_to_coordinator(i16::MAX, request).await?;
             let response = frame.decode()?;
-            self.check(&context, response.error_code)?;
+            self.check_coordinator_error(&context, response.error_code)?;
             Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
         };
         let producer = self.client.with_retries(&context, attempt).await?;
@@ -152,7 +153,7 @@ impl Transactions {
     }
 
     /// Sends AddPartitionsToTxn for partitions not yet in the transaction (older protocol only).
-    pub(super) async fn include(&self, partitions: &[(Arc<str>, i32)]) -> Result<(), Error> {
+    pub(super) async fn add_partitions(&self, partitions: &[(Arc<str>, i32)]) -> Result<(), Error> {
         if self.is_transaction_v2 {
             return Ok(());
         }
@@ -184,11 +185,11 @@ impl Transactions {
             v3_and_below_topics: topics,
             ..AddPartitionsToTxnRequest::default()
         };
-        let frame = self.send_to_coordinator(TV1_ADD_PARTITIONS_VERSION, |_| request).await?;
+        let frame = self.send_to_coordinator(TV1_MAX_ADD_PARTITIONS_VERSION, |_| request).await?;
         for topic in &frame.decode()?.results_by_topic_v3_and_below {
             for one in &topic.results_by_partition {
                 let context = format!("cannot add {}-{} to the transaction", topic.name, one.partition_index);
-                self.check(&context, one.partition_error_code)?;
+                self.check_coordinator_error(&context, one.partition_error_code)?;
             }
         }
         self.state.lock().partitions.extend(new);
@@ -201,18 +202,18 @@ impl Transactions {
         member: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        self.join()?;
+        self.mark_transaction_started()?;
         let group = &*member.group;
         let context = format!("cannot commit offsets of group {group} in the transaction");
-        let (id, epoch) = self.producer();
+        let (id, epoch) = self.producer_id_and_epoch();
         let attempt = async || {
             if !self.is_transaction_v2 {
                 self.include_group(group, &context).await?;
             }
-            let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
+            let node = self.client.find_coordinator(CoordinatorKind::Group, group).await?;
             let channel = self.client.channel(*self.pool, node).await?;
-            let newest = if self.is_transaction_v2 { TOPIC_NAMES_MAX_VERSION } else { TV1_OFFSET_COMMIT_VERSION };
-            let version = channel.negotiate::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
+            let newest = if self.is_transaction_v2 { TOPIC_NAMES_MAX_VERSION } else { TV1_MAX_OFFSET_COMMIT_VERSION };
+            let version = channel.negotiate_version::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
             let request = TxnOffsetCommitRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
                 group_id: Cow::Borrowed(group),
@@ -227,7 +228,11 @@ impl Transactions {
             let frame = channel.send(&request, version).await?;
             for topic in &frame.decode()?.topics {
                 for one in &topic.partitions {
-                    Error::check(format!("{context}, {}-{}", topic.name, one.partition_index), one.error_code, None)?;
+                    Error::check_error_code(
+                        format!("{context}, {}-{}", topic.name, one.partition_index),
+                        one.error_code,
+                        None,
+                    )?;
                 }
             }
             Ok(())
@@ -236,7 +241,7 @@ impl Transactions {
     }
 
     async fn include_group(&self, group: &str, context: &str) -> Result<(), Error> {
-        let (id, epoch) = self.producer();
+        let (id, epoch) = self.producer_id_and_epoch();
         let request = AddOffsetsToTxnRequest {
             transactional_id: Cow::Borrowed(&*self.options.id),
             producer_id: id.0,
@@ -246,7 +251,7 @@ impl Transactions {
         };
         self.state.lock().is_started = true;
         let frame = self.send_to_coordinator(i16::MAX, |_| request).await?;
-        self.check(context, frame.decode()?.error_code)
+        self.check_coordinator_error(context, frame.decode()?.error_code)
     }
 
     /// Commits or aborts the transaction.
@@ -273,7 +278,7 @@ impl Transactions {
         committed: bool,
     ) -> Result<ProducerIdAndEpoch, Error> {
         let context = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
-        let newest = if self.is_transaction_v2 { i16::MAX } else { TV1_END_TXN_VERSION };
+        let newest = if self.is_transaction_v2 { i16::MAX } else { TV1_MAX_END_TXN_VERSION };
         let attempt = async || {
             let request = EndTxnRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -284,7 +289,7 @@ impl Transactions {
             };
             let frame = self.send_to_coordinator(newest, |_| request).await?;
             let response = frame.decode()?;
-            self.check(context, response.error_code)?;
+            self.check_coordinator_error(context, response.error_code)?;
             let has_new_epoch = response.producer_id != ProducerId::NONE.0;
             let next = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
             Ok(if has_new_epoch { next } else { (id, epoch) })
@@ -302,21 +307,21 @@ impl Transactions {
         let known = self.state.lock().coordinator.take();
         let node = match known {
             Some(node) => node,
-            None => self.client.coordinator(CoordinatorKind::Transactions, &self.options.id).await?,
+            None => self.client.find_coordinator(CoordinatorKind::Transactions, &self.options.id).await?,
         };
         let channel = self.client.channel(*self.pool, node).await?;
-        let version = channel.negotiate::<R>(0..=newest)?;
+        let version = channel.negotiate_version::<R>(0..=newest)?;
         let frame = channel.send(&request(version), version).await?;
         self.state.lock().coordinator = Some(node);
         Ok(frame)
     }
 
     /// Calls [`Error::check`], and clears the cached coordinator on an error because it may have moved.
-    fn check(&self, context: &str, code: i16) -> Result<(), Error> {
+    fn check_coordinator_error(&self, context: &str, code: i16) -> Result<(), Error> {
         if code != 0 {
             self.state.lock().coordinator = None;
         }
-        Error::check(context, code, None)
+        Error::check_error_code(context, code, None)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The mock broker's coordinators, which record a description of each request.
 
-use super::{Broker, ProduceFault, encode};
+use super::{MockBroker, ProduceFault, encode_response};
 use network::Reply;
 use protocol::ApiKey;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
@@ -26,7 +26,7 @@ use protocol::wire::{Decode, Reader};
 /// First EndTxn version that bumps the producer epoch.
 const EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
-impl Broker {
+impl MockBroker {
     /// Handles a coordinator request. Returns `None` for other requests.
     pub(super) fn handle_coordinator_request(
         &self,
@@ -44,7 +44,7 @@ impl Broker {
                     ..Coordinator::default()
                 };
                 let coordinators = request.coordinator_keys.iter().map(coordinator).collect();
-                encode(
+                encode_response(
                     key,
                     version,
                     id,
@@ -55,20 +55,20 @@ impl Broker {
                 let request = InitProducerIdRequest::decode(reader, version).expect("the request should decode");
                 let producer_epoch = if request.transactional_id.is_some() { self.next_epoch("init") } else { 0 };
                 let response = InitProducerIdResponse { producer_id: 77, producer_epoch, ..Default::default() };
-                encode(key, version, id, &response)
+                encode_response(key, version, id, &response)
             }
             ApiKey::AddPartitionsToTxn => {
                 let request = AddPartitionsToTxnRequest::decode(reader, version).expect("the request should decode");
-                encode(key, version, id, &self.add(&request))
+                encode_response(key, version, id, &self.add_partitions_to_txn(&request))
             }
             ApiKey::AddOffsetsToTxn => {
                 let request = AddOffsetsToTxnRequest::decode(reader, version).expect("the request should decode");
                 self.record_request(format!("add {}", request.group_id));
-                encode(key, version, id, &AddOffsetsToTxnResponse::default())
+                encode_response(key, version, id, &AddOffsetsToTxnResponse::default())
             }
             ApiKey::TxnOffsetCommit => {
                 let request = TxnOffsetCommitRequest::decode(reader, version).expect("the request should decode");
-                encode(key, version, id, &self.commit_offsets(&request))
+                encode_response(key, version, id, &self.commit_offsets(&request))
             }
             ApiKey::EndTxn => {
                 let request = EndTxnRequest::decode(reader, version).expect("the request should decode");
@@ -79,7 +79,12 @@ impl Broker {
                     self.record_request(outcome.to_owned());
                     (-1, -1)
                 };
-                encode(key, version, id, &EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() })
+                encode_response(
+                    key,
+                    version,
+                    id,
+                    &EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() },
+                )
             }
             ApiKey::ShareGroupHeartbeat => {
                 let request = ShareGroupHeartbeatRequest::decode(reader, version).expect("the request should decode");
@@ -90,7 +95,7 @@ impl Broker {
                     Some(ProduceFault::Code(code)) => code.code(),
                     _ => 0,
                 };
-                encode(
+                encode_response(
                     key,
                     version,
                     id,
@@ -113,7 +118,7 @@ impl Broker {
         state.epoch
     }
 
-    fn add(&self, request: &AddPartitionsToTxnRequest<'_>) -> AddPartitionsToTxnResponse<'static> {
+    fn add_partitions_to_txn(&self, request: &AddPartitionsToTxnRequest<'_>) -> AddPartitionsToTxnResponse<'static> {
         let mut topics = Vec::new();
         for topic in &request.v3_and_below_topics {
             let result = |partition: &i32| {

@@ -9,7 +9,8 @@
 //! index of the input that caused it. The topology description is under `topology`.
 
 use crate::functions::{
-    NullableString, add, function, join_values, or_null, parse_number, predicate, reducer, split_words,
+    NullableString, append_to_aggregate, join_values, mapper_by_name, or_null, parse_number, predicate_by_name,
+    reducer, split_words,
 };
 use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
@@ -33,7 +34,7 @@ enum StepOutput {
     Global(GlobalKTable<String, String>),
     Group(KGroupedStream<String, NullableString>),
     Rows(KGroupedTable<String, String>),
-    Windowing(TimeWindowedKStream<String, NullableString>),
+    TimeWindowedStream(TimeWindowedKStream<String, NullableString>),
     Sessions(SessionWindowedKStream<String, NullableString>),
     Branched(BranchedKStream<String, NullableString>),
     NoOutput,
@@ -104,7 +105,7 @@ fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
     for (by, input) in case["in"].as_array().into_iter().flatten().enumerate() {
         let fed = match input["advance"].as_u64() {
             Some(millis) => driver.advance_wall_clock(Duration::from_millis(millis)),
-            None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record(input)),
+            None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record_from_json(input)),
         };
         fed.map_err(|cause| cause.to_string())?;
         if fault == InjectedFault::RestartAfterEachRecord {
@@ -120,7 +121,7 @@ fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
     Ok(json!({"out": out, "internal": internal, "dropped": driver.dropped_records(), "topology": topology.to_string()}))
 }
 
-fn record(input: &Json) -> TestRecord {
+fn record_from_json(input: &Json) -> TestRecord {
     let bytes = |value: &Json| value.as_str().map(|text| text.as_bytes().to_vec());
     let header = |header: &Json| (header[0].as_str().unwrap_or_default().to_owned(), bytes(&header[1]));
     let headers = Headers(input[4].as_array().into_iter().flatten().map(header).collect());
@@ -181,11 +182,11 @@ impl StepBuilder<'_> {
     fn add_step(&mut self, step: &Json) -> Result<Sink, String> {
         let (op, name) = (str_field(step, "op"), step["as"].as_str().unwrap_or(str_field(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
-            let output = self.source(op, step)?;
+            let output = self.source_step(op, step)?;
             self.outputs.push((name, output, OutputFormat::default()));
             return Ok(None);
         };
-        let (above, from, format) = (from, self.find(from)?, self.output_format(from));
+        let (above, from, format) = (from, self.resolve_step_output(from)?, self.output_format(from));
         if op == "to" {
             let topic = str_field(step, "topic");
             match from {
@@ -197,13 +198,13 @@ impl StepBuilder<'_> {
             }
             return Ok(Some((topic.to_owned(), format)));
         }
-        let with = step["with"].as_str().map(|with| self.find(with)).transpose()?;
+        let with = step["with"].as_str().map(|with| self.resolve_step_output(with)).transpose()?;
         let format = format_after_step(op, step, format);
         let output = match from {
-            StepOutput::Stream(stream) => self.stream(stream, op, step, with)?,
+            StepOutput::Stream(stream) => self.stream_step(stream, op, step, with)?,
             StepOutput::Branched(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
             StepOutput::Branched(split) => {
-                let test = predicate(str_field(step, "if"));
+                let test = predicate_by_name(str_field(step, "if"));
                 let branch = split.branch(move |key, value| test(key, value.as_ref()));
                 self.outputs.push((above.to_owned(), StepOutput::Branched(split), format.clone()));
                 StepOutput::Stream(branch)
@@ -211,7 +212,7 @@ impl StepBuilder<'_> {
             StepOutput::Table(table) => table_step(table, op, step, with)?,
             StepOutput::Group(group) => group_step(group, op, step, with)?,
             StepOutput::Rows(rows) => grouped_table_step(rows, op, step)?,
-            StepOutput::Windowing(windows) => window_step(windows, op, step)?,
+            StepOutput::TimeWindowedStream(windows) => window_step(windows, op, step)?,
             StepOutput::Sessions(sessions) => session_step(sessions, op, step)?,
             StepOutput::NumberTable(table) if op == "to_stream" => StepOutput::NumberStream(table.to_stream()),
             StepOutput::WindowTable(table) if op == "to_stream" => StepOutput::Windows(table.to_stream()),
@@ -239,7 +240,7 @@ impl StepBuilder<'_> {
     }
 
     /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
-    fn find(&mut self, name: &str) -> Result<StepOutput, String> {
+    fn resolve_step_output(&mut self, name: &str) -> Result<StepOutput, String> {
         let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
         let (_, output, _) = found.ok_or_else(|| format!("no step named {name}"))?;
         Ok(match output {
@@ -257,29 +258,29 @@ impl StepBuilder<'_> {
         })
     }
 
-    fn source(&self, op: &str, step: &Json) -> Result<StepOutput, String> {
+    fn source_step(&self, op: &str, step: &Json) -> Result<StepOutput, String> {
         let topic = str_field(step, "topic");
         Ok(match (op, step["store"].as_str()) {
             ("stream", _) => StepOutput::Stream(self.builder.stream(topic)),
             ("table", Some(store)) => StepOutput::Table(self.builder.materialized_table(topic, store)),
             ("table", None) => StepOutput::Table(self.builder.table(topic)),
             ("versioned_table", Some(store)) => {
-                StepOutput::Table(self.builder.versioned_table(topic, store, millis(step, "history")))
+                StepOutput::Table(self.builder.versioned_table(topic, store, duration_field(step, "history")))
             }
             ("global_table", _) => StepOutput::Global(self.builder.global_table(topic)),
             _ => return Err(format!("unknown source operator: {op}")),
         })
     }
 
-    fn stream(
+    fn stream_step(
         &self,
         stream: KStream<String, NullableString>,
         op: &str,
         step: &Json,
         with: Option<StepOutput>,
     ) -> Result<StepOutput, String> {
-        let apply = |field: &str| function(str_field(step, field));
-        let test = predicate(step["if"].as_str().unwrap_or("not_null"));
+        let apply = |field: &str| mapper_by_name(str_field(step, field));
+        let test = predicate_by_name(step["if"].as_str().unwrap_or("not_null"));
         Ok(StepOutput::Stream(match op {
             "filter" => stream.filter(move |key, value| test(key, value.as_ref())),
             "filter_not" => stream.filter_not(move |key, value| test(key, value.as_ref())),
@@ -384,7 +385,7 @@ fn join_stream(
     let kind = step["kind"].as_str().unwrap_or("inner");
     Ok(StepOutput::Stream(match with {
         Some(StepOutput::Global(table)) => {
-            let select = function(str_field(step, "key"));
+            let select = mapper_by_name(str_field(step, "key"));
             let select = move |key: Option<&String>, value: &String| select(key, Some(value));
             match kind {
                 "left" => stream.left_join_global_table(&table, select, |a, b| join_values(Some(a), b)),
@@ -392,25 +393,26 @@ fn join_stream(
             }
         }
         Some(StepOutput::Table(table)) => {
-            let table = if step["grace"].is_u64() { table.grace(millis(step, "grace")) } else { (&table).into() };
+            let table =
+                if step["grace"].is_u64() { table.grace(duration_field(step, "grace")) } else { (&table).into() };
             match kind {
                 "left" => stream.left_join_table(table, |a, b| join_values(Some(a), b)),
                 _ => stream.join_table(table, |a, b| join_values(Some(a), Some(b))),
             }
         }
         Some(StepOutput::Stream(other)) => {
-            let mut windows = JoinWindows::of_time_difference(millis(step, "within"));
+            let mut windows = JoinWindows::of_time_difference(duration_field(step, "within"));
             if step["eager"] == true {
                 windows = windows.emit_unmatched_eagerly();
             }
             if step["grace"].is_u64() {
-                windows = windows.grace(millis(step, "grace"));
+                windows = windows.grace(duration_field(step, "grace"));
             }
             if step["before"].is_u64() {
-                windows = windows.before(millis(step, "before"));
+                windows = windows.before(duration_field(step, "before"));
             }
             if step["after"].is_u64() {
-                windows = windows.after(millis(step, "after"));
+                windows = windows.after(duration_field(step, "after"));
             }
             match kind {
                 "left" => stream.left_join(&other, |a, b| join_values(Some(a), b), windows),
@@ -434,22 +436,22 @@ fn table_step(
     };
     Ok(StepOutput::Table(match op {
         "filter" => {
-            let test = predicate(str_field(step, "if"));
+            let test = predicate_by_name(str_field(step, "if"));
             stored(table.filter(move |key, value| test(Some(key), Some(value))))
         }
         "map_values" => {
-            let map = function(str_field(step, "fn"));
+            let map = mapper_by_name(str_field(step, "fn"));
             stored(table.map_values(move |key, value| map(Some(key), Some(value))))
         }
         "to_stream" => return Ok(StepOutput::Stream(table.to_stream())),
         "group_by" => {
-            let select = function(str_field(step, "key"));
+            let select = mapper_by_name(str_field(step, "key"));
             return Ok(StepOutput::Rows(
                 table.group_by(move |key, value| (select(Some(key), Some(value)), value.clone())),
             ));
         }
         "suppress" => {
-            let limit = Suppressed::until_time_limit(millis(step, "limit"));
+            let limit = Suppressed::until_time_limit(duration_field(step, "limit"));
             let records = step["records"].as_u64().and_then(|records| u32::try_from(records).ok());
             table.suppress(records.map_or(limit, |records| limit.max_records(records)))
         }
@@ -459,7 +461,7 @@ fn table_step(
             };
             match (step["key"].as_str(), step["kind"].as_str()) {
                 (Some(key), kind) => {
-                    let select = function(key);
+                    let select = mapper_by_name(key);
                     let select = move |_: &String, value: &String| select(None, Some(value));
                     match kind {
                         Some("left") => table.left_join_foreign_key(&other, select, |a, b| join_values(Some(a), b)),
@@ -475,20 +477,22 @@ fn table_step(
     }))
 }
 
-enum Windowing {
+enum WindowDefinition {
     Fixed(Windows),
     Sessions(SessionWindows),
 }
 
-fn parse_windows(kind: &str, step: &Json) -> Option<Windowing> {
-    let (size, grace) = (millis(step, "size"), millis(step, "grace"));
+fn parse_windows(kind: &str, step: &Json) -> Option<WindowDefinition> {
+    let (size, grace) = (duration_field(step, "size"), duration_field(step, "grace"));
     Some(match kind {
-        "tumbling" => Windowing::Fixed(TimeWindows::of_size(size).grace(grace).into()),
-        "hopping" => {
-            Windowing::Fixed(TimeWindows::of_size(size).grace(grace).advance_by(millis(step, "advance")).into())
+        "tumbling" => WindowDefinition::Fixed(TimeWindows::of_size(size).grace(grace).into()),
+        "hopping" => WindowDefinition::Fixed(
+            TimeWindows::of_size(size).grace(grace).advance_by(duration_field(step, "advance")).into(),
+        ),
+        "sliding" => WindowDefinition::Fixed(SlidingWindows::of_time_difference(size).grace(grace).into()),
+        "session" => {
+            WindowDefinition::Sessions(SessionWindows::of_inactivity_gap(duration_field(step, "gap")).grace(grace))
         }
-        "sliding" => Windowing::Fixed(SlidingWindows::of_time_difference(size).grace(grace).into()),
-        "session" => Windowing::Sessions(SessionWindows::of_inactivity_gap(millis(step, "gap")).grace(grace)),
         _ => return None,
     })
 }
@@ -500,30 +504,31 @@ fn group_step(
     with: Option<StepOutput>,
 ) -> Result<StepOutput, String> {
     Ok(match op {
-        "count" => StepOutput::NumberTable(group.count(store(step))),
-        "reduce" => StepOutput::Table(group.reduce(reducer(step), store(step))),
-        "aggregate" => StepOutput::Table(group.aggregate(String::new, add, store(step))),
+        "count" => StepOutput::NumberTable(group.count(parse_materialized(step))),
+        "reduce" => StepOutput::Table(group.reduce(reducer(step), parse_materialized(step))),
+        "aggregate" => StepOutput::Table(group.aggregate(String::new, append_to_aggregate, parse_materialized(step))),
         "cogroup" => {
             let Some(StepOutput::Group(other)) = with else {
                 return Err("a grouped stream can only be cogrouped with a grouped stream".to_owned());
             };
-            let both = group.cogroup(add).cogroup(&other, |_, value: &NullableString, so_far: String| {
-                format!("{so_far}*{}", or_null(value.as_ref()))
-            });
+            let both =
+                group.cogroup(append_to_aggregate).cogroup(&other, |_, value: &NullableString, so_far: String| {
+                    format!("{so_far}*{}", or_null(value.as_ref()))
+                });
             let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
             match parse_windows(step["windows"].as_str().unwrap_or_default(), step) {
-                Some(Windowing::Fixed(windows)) => {
-                    StepOutput::WindowTable(both.windowed_by(windows).aggregate(String::new, store(step)))
+                Some(WindowDefinition::Fixed(windows)) => {
+                    StepOutput::WindowTable(both.windowed_by(windows).aggregate(String::new, parse_materialized(step)))
                 }
-                Some(Windowing::Sessions(windows)) => StepOutput::WindowTable(
-                    both.windowed_by_session(windows).aggregate(String::new, merge, store(step)),
+                Some(WindowDefinition::Sessions(windows)) => StepOutput::WindowTable(
+                    both.windowed_by_session(windows).aggregate(String::new, merge, parse_materialized(step)),
                 ),
-                None => StepOutput::Table(both.aggregate(String::new, store(step))),
+                None => StepOutput::Table(both.aggregate(String::new, parse_materialized(step))),
             }
         }
         _ => match parse_windows(op, step) {
-            Some(Windowing::Fixed(windows)) => StepOutput::Windowing(group.windowed_by(windows)),
-            Some(Windowing::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
+            Some(WindowDefinition::Fixed(windows)) => StepOutput::TimeWindowedStream(group.windowed_by(windows)),
+            Some(WindowDefinition::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
             None => return Err(format!("unknown grouped stream operator: {op}")),
         },
     })
@@ -533,17 +538,17 @@ fn grouped_table_step(rows: KGroupedTable<String, String>, op: &str, step: &Json
     let is_sum = str_field(step, "fn") == "sum";
     let reduce = reducer(step);
     Ok(match op {
-        "count" => StepOutput::NumberTable(rows.count(store(step))),
+        "count" => StepOutput::NumberTable(rows.count(parse_materialized(step))),
         "reduce" => StepOutput::Table(rows.reduce(
             move |a, b| reduce(a, &Some(b.clone())),
             move |a, b| if is_sum { (parse_number(a) - parse_number(b)).to_string() } else { format!("{a}-{b}") },
-            store(step),
+            parse_materialized(step),
         )),
         "aggregate" => StepOutput::Table(rows.aggregate(
             String::new,
             |_, value, so_far| format!("{so_far}+{value}"),
             |_, value, so_far| format!("{so_far}-{value}"),
-            store(step),
+            parse_materialized(step),
         )),
         _ => return Err(format!("unknown grouped table operator: {op}")),
     })
@@ -556,9 +561,11 @@ fn window_step(
 ) -> Result<StepOutput, String> {
     let windows = windows.emit_strategy(parse_emit_strategy(step));
     Ok(match op {
-        "count" => StepOutput::WindowedNumberTable(windows.count(store(step))),
-        "reduce" => StepOutput::WindowTable(windows.reduce(reducer(step), store(step))),
-        "aggregate" => StepOutput::WindowTable(windows.aggregate(String::new, add, store(step))),
+        "count" => StepOutput::WindowedNumberTable(windows.count(parse_materialized(step))),
+        "reduce" => StepOutput::WindowTable(windows.reduce(reducer(step), parse_materialized(step))),
+        "aggregate" => {
+            StepOutput::WindowTable(windows.aggregate(String::new, append_to_aggregate, parse_materialized(step)))
+        }
         _ => return Err(format!("unknown time window operator: {op}")),
     })
 }
@@ -571,9 +578,14 @@ fn session_step(
     let sessions = sessions.emit_strategy(parse_emit_strategy(step));
     let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
     Ok(match op {
-        "count" => StepOutput::WindowedNumberTable(sessions.count(store(step))),
-        "reduce" => StepOutput::WindowTable(sessions.reduce(reducer(step), store(step))),
-        "aggregate" => StepOutput::WindowTable(sessions.aggregate(String::new, add, merge, store(step))),
+        "count" => StepOutput::WindowedNumberTable(sessions.count(parse_materialized(step))),
+        "reduce" => StepOutput::WindowTable(sessions.reduce(reducer(step), parse_materialized(step))),
+        "aggregate" => StepOutput::WindowTable(sessions.aggregate(
+            String::new,
+            append_to_aggregate,
+            merge,
+            parse_materialized(step),
+        )),
         _ => return Err(format!("unknown session window operator: {op}")),
     })
 }
@@ -582,7 +594,7 @@ fn parse_emit_strategy(step: &Json) -> EmitStrategy {
     if step["emit"] == "final" { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate }
 }
 
-fn store(step: &Json) -> Materialized {
+fn parse_materialized(step: &Json) -> Materialized {
     step["store"].as_str().map_or_else(Materialized::with_serdes, Materialized::from)
 }
 
@@ -590,6 +602,6 @@ fn str_field<'a>(step: &'a Json, field: &str) -> &'a str {
     step[field].as_str().unwrap_or_default()
 }
 
-fn millis(step: &Json, field: &str) -> Duration {
+fn duration_field(step: &Json, field: &str) -> Duration {
     Duration::from_millis(step[field].as_u64().unwrap_or_default())
 }

@@ -16,7 +16,7 @@ pub fn join_values(a: Option<&String>, b: Option<&String>) -> NullableString {
 }
 
 /// Appends a value to the aggregate.
-pub fn add(_: &String, value: &NullableString, so_far: String) -> String {
+pub fn append_to_aggregate(_: &String, value: &NullableString, so_far: String) -> String {
     format!("{so_far}+{}", or_null(value.as_ref()))
 }
 
@@ -36,7 +36,7 @@ pub fn split_words(value: Option<&str>) -> Vec<NullableString> {
 }
 
 /// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:number`.
-pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
+pub fn predicate_by_name(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
     move |key, value| match &name[..] {
@@ -49,7 +49,9 @@ pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> boo
 }
 
 /// Returns the named mapping function. For example, `part:0` selects the part before the first comma.
-pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> NullableString + Send + Sync + 'static {
+pub fn mapper_by_name(
+    name: &str,
+) -> impl Fn(Option<&String>, Option<&String>) -> NullableString + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
     move |key, value| match &name[..] {

@@ -4,10 +4,10 @@ use crate::datum::{Datum, Value, default_key_codec};
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::operators::table_source::{SourceTable, SourceTableStore};
-use crate::runtime::graph::{Graph, OperatorProperties, ROOT};
+use crate::runtime::graph::{Graph, OperatorProperties, ROOT_OPERATOR_INDEX};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
-use crate::window::millis;
+use crate::window::to_clamped_millis;
 use regex::Regex;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -69,7 +69,7 @@ impl Materialized {
     }
 
     /// Returns the explicit store name, or generates one from `prefix`.
-    pub(crate) fn name(&self, graph: &mut Graph, prefix: &str) -> String {
+    pub(crate) fn name_or_generate(&self, graph: &mut Graph, prefix: &str) -> String {
         self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
@@ -79,7 +79,7 @@ impl Materialized {
         if self.count_skips_name_index {
             graph.generate_name(prefix);
         }
-        self.name(graph, prefix)
+        self.name_or_generate(graph, prefix)
     }
 
     pub(crate) fn is_named(&self) -> bool {
@@ -109,14 +109,14 @@ impl StreamsBuilder {
     #[must_use]
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let (name, source) = (graph.generate_name("KSTREAM-SOURCE-"), graph.topic(topic, false));
+        let (name, source) = (graph.generate_name("KSTREAM-SOURCE-"), graph.register_topic(topic, false));
         let traits = OperatorProperties { source_topic: Some(topic.to_owned()), ..OperatorProperties::default() };
         let keys = default_key_codec::<K>();
-        let operator = graph.add(&[ROOT], &name, traits, {
+        let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
             let (name, keys) = (name.clone(), keys.clone());
             move |writer| {
                 let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
-                writer.source(&name, source, Box::new(factory));
+                writer.add_source(&name, source, Box::new(factory));
             }
         });
         KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
@@ -127,7 +127,7 @@ impl StreamsBuilder {
     #[must_use]
     pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
         let (name, mut graph) = (pattern_topic_name(pattern), self.graph.borrow_mut());
-        let topic_index = graph.topic(&name, false);
+        let topic_index = graph.register_topic(&name, false);
         match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
             Ok(regex) => drop(graph.patterns.insert(topic_index, regex)),
             Err(error) => graph.set_invalid(format!("the topic pattern is not a valid regular expression: {error}")),
@@ -147,7 +147,7 @@ impl StreamsBuilder {
     pub fn materialized_table<K: Datum, V: Datum>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
         let store = store.into();
         let mut graph = self.graph.borrow_mut();
-        let name = store.name(&mut graph, &format!("{topic}-"));
+        let name = store.name_or_generate(&mut graph, &format!("{topic}-"));
         let rows = KeyValueState::new(&mut graph, &name, default_key_codec::<K>());
         drop(graph);
         self.read_table(topic, SourceTableStore::Rows(rows), store.is_named())
@@ -157,7 +157,12 @@ impl StreamsBuilder {
     /// version at its timestamp, and out-of-order updates do not replace newer rows.
     #[must_use]
     pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
-        let rows = VersionedState::new(&mut self.graph.borrow_mut(), store, default_key_codec::<K>(), millis(history));
+        let rows = VersionedState::new(
+            &mut self.graph.borrow_mut(),
+            store,
+            default_key_codec::<K>(),
+            to_clamped_millis(history),
+        );
         self.read_table(topic, SourceTableStore::Versions(rows), true)
     }
 
@@ -169,18 +174,18 @@ impl StreamsBuilder {
     ) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic) = (graph.generate_name("KTABLE-SOURCE-"), graph.topic(topic, false));
+        let (name, topic) = (graph.generate_name("KTABLE-SOURCE-"), graph.register_topic(topic, false));
         let keys = default_key_codec::<K>();
         let table = Rc::new(SourceTable::new(table_store, is_queried));
         let traits = OperatorProperties { is_versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
-        let operator = graph.add(&[ROOT], &name, traits, {
+        let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
             let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {
                 // The topic may contain tombstones, so values are decoded as nullable.
                 let factory =
                     move |next: &[usize]| Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>;
-                writer.source(&source, topic, Box::new(factory));
-                table.write::<Option<V>>(writer, &name, &[source]);
+                writer.add_source(&source, topic, Box::new(factory));
+                table.write_node::<Option<V>>(writer, &name, &[source]);
             }
         });
         KTable::new(&self.graph, operator, name, BTreeSet::from([source]), keys, table)
@@ -201,11 +206,12 @@ impl StreamsBuilder {
         store: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = store.into().name(&mut graph, &format!("{topic}-"));
+        let name = store.into().name_or_generate(&mut graph, &format!("{topic}-"));
         let rows = KeyValueState::<K, V>::new(&mut graph, &name, default_key_codec::<K>());
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic, store) = (graph.generate_name("KTABLE-SOURCE-"), graph.topic(topic, false), rows.store);
-        graph.add(&[ROOT], &name.clone(), OperatorProperties::default(), move |writer| {
+        let (name, topic, store) =
+            (graph.generate_name("KTABLE-SOURCE-"), graph.register_topic(topic, false), rows.store);
+        graph.add_operator(&[ROOT_OPERATOR_INDEX], &name.clone(), OperatorProperties::default(), move |writer| {
             writer.global_table(&source, &name, topic, store);
         });
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
@@ -219,7 +225,7 @@ impl StreamsBuilder {
     pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
         let extract =
             move |value: &[u8], Timestamp(record_time)| Ok(Timestamp(extract(&V::decode(value)?, record_time)));
-        self.graph.borrow_mut().extractors.insert(topic.to_owned(), Arc::new(extract));
+        self.graph.borrow_mut().timestamp_extractors.insert(topic.to_owned(), Arc::new(extract));
     }
 
     /// Creates a store for custom processors. See [`KStream::process`].
@@ -227,7 +233,7 @@ impl StreamsBuilder {
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
         let mut graph = self.graph.borrow_mut();
         let rows = KeyValueState::new(&mut graph, name, default_key_codec::<K>());
-        graph.add(&[ROOT], name, OperatorProperties::default(), |_| {});
+        graph.add_operator(&[ROOT_OPERATOR_INDEX], name, OperatorProperties::default(), |_| {});
         crate::KeyValueStore(rows)
     }
 }

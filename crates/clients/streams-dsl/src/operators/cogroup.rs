@@ -5,7 +5,7 @@ use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate};
 use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::session_merger;
-use crate::operators::windowed::{WindowTable, Windowing, Windows};
+use crate::operators::windowed::{WindowDefinition, WindowTable, Windows};
 use crate::record::Change;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub struct CogroupedKStream<K, A> {
     graph: Rc<RefCell<Graph>>,
     keys: SharedKeyCodec<K>,
-    groups: Vec<Box<dyn Member<K, A>>>,
+    groups: Vec<Box<dyn AnyCogroupInput<K, A>>>,
 }
 
 /// Cogrouped streams that are aggregated by key and window.
@@ -44,13 +44,13 @@ enum CogroupStore<'a, K, A> {
 }
 
 /// A grouped stream with its value type erased.
-trait Member<K, A> {
+trait AnyCogroupInput<K, A> {
     /// Repartitions the stream if its key was changed. Returns the operator that the aggregation should read from, and
     /// the names of that operator's source nodes.
     fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
 
     /// Adds the operator that aggregates this stream, as a child of the operator `above`.
-    fn add(
+    fn add_aggregation(
         &self,
         graph: &mut Graph,
         above: usize,
@@ -59,14 +59,14 @@ trait Member<K, A> {
     ) -> usize;
 }
 
-type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
+type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
 
-struct Group<K, V, A> {
+struct CogroupInput<K, V, A> {
     stream: KGroupedStream<K, V>,
-    add: Add<K, V, A>,
+    add: Aggregator<K, V, A>,
 }
 
-const AGGREGATE_PREFIX: &str = "COGROUPKSTREAM-AGGREGATE-";
+const AGGREGATE_NAME_PREFIX: &str = "COGROUPKSTREAM-AGGREGATE-";
 
 const EXPECT_INITIALIZED: &str = "an aggregation starts from its initial value";
 
@@ -93,7 +93,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let add = move |key: &K, value: &V, so_far: Option<A>| {
             add(key, value, so_far.expect(EXPECT_INITIALIZED)).into_non_null()
         };
-        self.groups.push(Box::new(Group { stream: group.clone(), add: Arc::new(add) }));
+        self.groups.push(Box::new(CogroupInput { stream: group.clone(), add: Arc::new(add) }));
         self
     }
 
@@ -105,7 +105,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.into().name(&mut graph, AGGREGATE_PREFIX);
+        let store = store.into().name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, self.keys.clone());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let start: Initializer<A> = Arc::new(move || Some(start()));
@@ -128,12 +128,12 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
 
     fn aggregate_windows(
         &self,
-        windowing: Windowing<K, A>,
+        windowing: WindowDefinition<K, A>,
         start: &Initializer<A>,
         store: Materialized,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.name(&mut graph, AGGREGATE_PREFIX);
+        let store = store.name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
         let windowing = (windowing, EmitStrategy::OnWindowUpdate);
         let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), windowing);
         let (operator, name) =
@@ -151,16 +151,16 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> (usize, String) {
         let settled: Vec<_> = self.groups.iter().map(|group| group.repartition_if_needed(graph, store)).collect();
-        graph.copartitioned.push(settled.iter().flat_map(|(_, sources)| sources.clone()).collect());
+        graph.copartition_groups.push(settled.iter().flat_map(|(_, sources)| sources.clone()).collect());
         let groups = self.groups.iter().zip(&settled);
         let added: Vec<usize> =
-            groups.map(|(group, (above, _))| group.add(graph, *above, start, cogroup_store)).collect();
+            groups.map(|(group, (above, _))| group.add_aggregation(graph, *above, start, cogroup_store)).collect();
         let name = graph.generate_name("COGROUPKSTREAM-MERGE-");
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&added, &name, traits, {
+        let operator = graph.add_operator(&added, &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.processor(&name, &writer.parents(), &[], |next| {
+                writer.add_processor(&name, &writer.parents(), &[], |next| {
                     let next = ChangeForwarder::<R, A>::new(next);
                     change_operator(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> ProcessResult {
                         next.forward(context, change)
@@ -181,7 +181,7 @@ impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        self.groups.aggregate_windows(Windowing::Fixed(self.windows), &start, store.into())
+        self.groups.aggregate_windows(WindowDefinition::Fixed(self.windows), &start, store.into())
     }
 }
 
@@ -196,33 +196,33 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let windowing = Windowing::Sessions(self.windows, session_merger(start.clone(), join));
+        let windowing = WindowDefinition::Sessions(self.windows, session_merger(start.clone(), join));
         self.groups.aggregate_windows(windowing, &start, store.into())
     }
 }
 
-impl<K: Key, V: Value, A: Datum> Member<K, A> for Group<K, V, A> {
+impl<K: Key, V: Value, A: Datum> AnyCogroupInput<K, A> for CogroupInput<K, V, A> {
     fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
         self.stream.repartition_if_needed(graph, store)
     }
 
-    fn add(
+    fn add_aggregation(
         &self,
         graph: &mut Graph,
         above: usize,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> usize {
-        let name = graph.generate_name(AGGREGATE_PREFIX);
+        let name = graph.generate_name(AGGREGATE_NAME_PREFIX);
         let functions = AggregateFunctions { start: start.clone(), add: self.add.clone() };
         let (rows, table) = match *cogroup_store {
             CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
             CogroupStore::Windows(windows) => return windows.add_aggregation(graph, above, &name, functions),
         };
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        graph.add(&[above], &name.clone(), traits, move |writer| {
+        graph.add_operator(&[above], &name.clone(), traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
-            writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
+            writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
                 let (rows, functions, next) = (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
                 AnyOperator::from_record_operator::<K, V>(StreamAggregate { rows, functions, sends_old_values, next })
             });

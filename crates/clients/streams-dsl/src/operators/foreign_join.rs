@@ -8,17 +8,17 @@
 use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec, Value};
 use crate::error::TaskError;
 use crate::murmur3::hash128;
-use crate::operators::kstream::sink;
+use crate::operators::kstream::sink_operator;
 use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::operators::table_source::{SourceTable, SourceTableStore};
-use crate::output::Envelope;
+use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
     AnyOperator, ChangeOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator,
 };
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::source::TypedSource;
-use crate::runtime::state::{KeyValueState, View};
+use crate::runtime::state::{KeyValueState, TableView};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -74,11 +74,18 @@ impl<K: Key, A: Datum> KTable<K, A> {
         other.table.enable_old_values(true);
         self.table.enable_old_values(true);
         let mut graph = self.graph.borrow_mut();
-        let names = Names::new(&mut graph, self.explicit_name.as_deref());
-        let subscription_topic = graph.topic(&names.registration, true);
-        let back = graph.topic(&names.response, true);
-        let subscription = self.send(&mut graph, subscription_topic, &names, other.keys.clone(), foreign_key, is_left);
-        graph.copartitioned.push(&other.sources | &BTreeSet::from([names.subscription_nodes.1.clone()]));
+        let names = ForeignKeyJoinNames::new(&mut graph, self.explicit_name.as_deref());
+        let subscription_topic = graph.register_topic(&names.registration, true);
+        let back = graph.register_topic(&names.response, true);
+        let subscription = self.add_subscription_sender(
+            &mut graph,
+            subscription_topic,
+            &names,
+            other.keys.clone(),
+            foreign_key,
+            is_left,
+        );
+        graph.copartition_groups.push(&other.source_node_names | &BTreeSet::from([names.subscription_nodes.1.clone()]));
         let subscriptions = SubscriptionStore::new(&mut graph, &names.store, self.keys.clone(), other.keys.clone());
         let responses = [
             add_subscription_responder(&mut graph, subscription, &names, &subscriptions, other),
@@ -86,23 +93,23 @@ impl<K: Key, A: Datum> KTable<K, A> {
         ];
         let keys = self.keys.clone();
         let sink_name = names.response_nodes.0.clone();
-        let sent = graph.add(&responses, &sink_name.clone(), OperatorProperties::default(), move |writer| {
-            writer.sink(&sink_name, &writer.parents(), back, move |_| response_sink(back, keys.clone()));
+        let sent = graph.add_operator(&responses, &sink_name.clone(), OperatorProperties::default(), move |writer| {
+            writer.add_sink(&sink_name, &writer.parents(), back, move |_| response_sink(back, keys.clone()));
         });
         let (keys, source) = (self.keys.clone(), names.response_nodes.1.clone());
-        let received = graph.add(&[sent], &source.clone(), OperatorProperties::default(), move |writer| {
+        let received = graph.add_operator(&[sent], &source.clone(), OperatorProperties::default(), move |writer| {
             let factory = move |next: &[usize]| Box::new(TypedSource::<K, Vec<u8>>::new(keys.clone(), next)) as Box<_>;
-            writer.source(&source, back, Box::new(factory));
+            writer.add_source(&source, back, Box::new(factory));
         });
-        let sources = &self.sources | &BTreeSet::from([names.response_nodes.1]);
-        graph.copartitioned.push(sources.clone());
+        let sources = &self.source_node_names | &BTreeSet::from([names.response_nodes.1]);
+        graph.copartition_groups.push(sources.clone());
         let resolved = add_response_resolver(&mut graph, received, names.resolver, &*self.table, is_left, join);
         let rows = KeyValueState::new(&mut graph, &names.result_store, self.keys.clone());
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), false));
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[resolved], &names.result, traits, {
+        let operator = graph.add_operator(&[resolved], &names.result, traits, {
             let (name, table) = (names.result.clone(), table.clone());
-            move |writer| table.write::<Option<R>>(writer, &name, &writer.parents())
+            move |writer| table.write_node::<Option<R>>(writer, &name, &writer.parents())
         });
         drop(graph);
         KTable::new(&self.graph, operator, names.result, sources, self.keys.clone(), table)
@@ -110,46 +117,49 @@ impl<K: Key, A: Datum> KTable<K, A> {
 
     /// Adds the sending half of a foreign-key join: the operators that write a subscription for each left row to the
     /// subscription topic, and the source node that reads that topic.
-    fn send<F: Datum>(
+    fn add_subscription_sender<F: Datum>(
         &self,
         graph: &mut Graph,
         topic: usize,
-        names: &Names,
+        names: &ForeignKeyJoinNames,
         keys: SharedKeyCodec<F>,
         extract_foreign_key: ForeignKeyExtractor<K, A, F>,
         is_left_join: bool,
     ) -> usize {
         let (name, left_key_codec, send_keys) = (names.send.clone(), self.keys.clone(), keys.clone());
-        let sent = graph.add(&[self.operator], &name.clone(), OperatorProperties::default(), move |writer| {
-            let parents = writer.parents();
-            let skip_out_of_order = writer.is_versioned(&parents[0]);
-            writer.processor(&name, &parents, &[], move |next| {
-                let (left_key_codec, keys, extract_foreign_key) =
-                    (left_key_codec.clone(), send_keys.clone(), extract_foreign_key.clone());
-                AnyOperator::from_change_operator(SubscriptionSender {
-                    left_key_codec,
-                    keys,
-                    extract_foreign_key,
-                    is_left_join,
-                    skip_out_of_order,
-                    next: RecordForwarder::new(next),
-                })
+        let sent =
+            graph.add_operator(&[self.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
+                let parents = writer.parents();
+                let skip_out_of_order = writer.is_versioned(&parents[0]);
+                writer.add_processor(&name, &parents, &[], move |next| {
+                    let (left_key_codec, keys, extract_foreign_key) =
+                        (left_key_codec.clone(), send_keys.clone(), extract_foreign_key.clone());
+                    AnyOperator::from_change_operator(SubscriptionSender {
+                        left_key_codec,
+                        keys,
+                        extract_foreign_key,
+                        is_left_join,
+                        skip_out_of_order,
+                        next: RecordForwarder::new(next),
+                    })
+                });
             });
-        });
         let (sink_name, source) = names.subscription_nodes.clone();
         let sink_keys = keys.clone();
-        let written = graph.add(&[sent], &sink_name.clone(), OperatorProperties::default(), move |writer| {
-            writer.sink(&sink_name, &writer.parents(), topic, move |_| sink::<F, Vec<u8>>(topic, sink_keys.clone()));
+        let written = graph.add_operator(&[sent], &sink_name.clone(), OperatorProperties::default(), move |writer| {
+            writer.add_sink(&sink_name, &writer.parents(), topic, move |_| {
+                sink_operator::<F, Vec<u8>>(topic, sink_keys.clone())
+            });
         });
-        graph.add(&[written], &source.clone(), OperatorProperties::default(), move |writer| {
+        graph.add_operator(&[written], &source.clone(), OperatorProperties::default(), move |writer| {
             let factory = move |next: &[usize]| Box::new(TypedSource::<F, Vec<u8>>::new(keys.clone(), next)) as Box<_>;
-            writer.source(&source, topic, Box::new(factory));
+            writer.add_source(&source, topic, Box::new(factory));
         })
     }
 }
 
 /// The names of a join's nodes and topics, in the order in which Kafka Streams numbers them.
-struct Names {
+struct ForeignKeyJoinNames {
     registration: String,
     send: String,
     /// Sink and source nodes of the subscription topic.
@@ -166,11 +176,11 @@ struct Names {
     result_store: String,
 }
 
-impl Names {
-    fn new(graph: &mut Graph, explicit_name: Option<&str>) -> Names {
+impl ForeignKeyJoinNames {
+    fn new(graph: &mut Graph, explicit_name: Option<&str>) -> ForeignKeyJoinNames {
         let mut name =
             |suffix: &str, prefix: &str| graph.name_with_suffix(explicit_name, suffix, &format!("KTABLE-{prefix}-"));
-        Names {
+        ForeignKeyJoinNames {
             registration: name("-subscription-registration", "FK-JOIN-SUBSCRIPTION-REGISTRATION") + "-topic",
             send: name("-subscription-registration-processor", "FK-JOIN-SUBSCRIPTION-REGISTRATION"),
             subscription_nodes: (
@@ -211,13 +221,14 @@ struct Subscription<'a> {
     partition: PartitionId,
 }
 
-const VERSION: u8 = 1;
+const SUBSCRIPTION_FORMAT_VERSION: u8 = 1;
 /// Flag in the version byte, set when there is no hash.
 const NO_HASH_FLAG: u8 = 0x80;
 
 impl Subscription<'_> {
     fn encode(&self) -> Vec<u8> {
-        let version = if self.hash.is_some() { VERSION } else { VERSION | NO_HASH_FLAG };
+        let version =
+            if self.hash.is_some() { SUBSCRIPTION_FORMAT_VERSION } else { SUBSCRIPTION_FORMAT_VERSION | NO_HASH_FLAG };
         let hash = self.hash.as_ref().map_or(&[][..], |hash| hash);
         [&[version, self.instruction as u8], hash, self.left_key, &self.partition.0.to_be_bytes()].concat()
     }
@@ -227,10 +238,10 @@ impl Subscription<'_> {
             || DeserializationError("a foreign-key subscription is corrupt or has an unsupported version".to_owned());
         let ([version, instruction], rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
         let instruction = match (version & !NO_HASH_FLAG, instruction) {
-            (VERSION, 0) => SubscriptionInstruction::Leave,
-            (VERSION, 1) => SubscriptionInstruction::LeaveAndRespond,
-            (VERSION, 2) => SubscriptionInstruction::Join,
-            (VERSION, 3) => SubscriptionInstruction::JoinAndRespondIfPresent,
+            (SUBSCRIPTION_FORMAT_VERSION, 0) => SubscriptionInstruction::Leave,
+            (SUBSCRIPTION_FORMAT_VERSION, 1) => SubscriptionInstruction::LeaveAndRespond,
+            (SUBSCRIPTION_FORMAT_VERSION, 2) => SubscriptionInstruction::Join,
+            (SUBSCRIPTION_FORMAT_VERSION, 3) => SubscriptionInstruction::JoinAndRespondIfPresent,
             _ => return Err(damaged()),
         };
         let (hash, rest) = match version & NO_HASH_FLAG {
@@ -354,7 +365,7 @@ impl<K, F> SubscriptionStore<K, F> {
         }
     }
 
-    fn prefix(&self, key: &F) -> Vec<u8> {
+    fn foreign_key_prefix(&self, key: &F) -> Vec<u8> {
         let key = encode_key(&self.keys, key);
         [&u32::try_from(key.len()).expect("a key should be smaller than 4 GiB").to_be_bytes()[..], &key].concat()
     }
@@ -364,19 +375,19 @@ impl<K, F> SubscriptionStore<K, F> {
 fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
     above: usize,
-    names: &Names,
+    names: &ForeignKeyJoinNames,
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
     let (name, store) = (names.subscription_receiver.clone(), subscriptions.clone());
-    let received = graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.processor(&name, &writer.parents(), &[store.rows.store], move |next| {
+    let received = graph.add_operator(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
+        writer.add_processor(&name, &writer.parents(), &[store.rows.store], move |next| {
             let (store, next) = (store.clone(), RecordForwarder::<F, Vec<u8>>::new(next));
             record_operator(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
                 let subscription = Subscription::decode(record.value).map_err(TaskError::Record)?;
                 match record.key {
                     Some(key) => {
-                        let row = [&store.prefix(key)[..], subscription.left_key].concat();
+                        let row = [&store.foreign_key_prefix(key)[..], subscription.left_key].concat();
                         let leaves = matches!(
                             subscription.instruction,
                             SubscriptionInstruction::Leave | SubscriptionInstruction::LeaveAndRespond
@@ -395,9 +406,9 @@ fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
         });
     });
     let (name, left_keys) = (names.join.clone(), subscriptions.left_key_codec.clone());
-    let (view, stores) = (other.table.view(), other.table.stores());
-    graph.add(&[received], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.processor(&name, &writer.parents(), &stores, move |next| {
+    let (view, stores) = (other.table.view(), other.table.store_indexes());
+    graph.add_operator(&[received], &name.clone(), OperatorProperties::default(), move |writer| {
+        writer.add_processor(&name, &writer.parents(), &stores, move |next| {
             let (view, left_keys, next) =
                 (view.clone(), left_keys.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
             record_operator(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
@@ -423,15 +434,15 @@ fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
 /// Adds the operator that notifies all subscribers when a right row changes.
 fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
-    names: &Names,
+    names: &ForeignKeyJoinNames,
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
     let (name, store) = (names.change_notifier.clone(), subscriptions.clone());
-    graph.add(&[other.operator], &name.clone(), OperatorProperties::default(), move |writer| {
+    graph.add_operator(&[other.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
         let parents = writer.parents();
         let only_latest = writer.is_versioned(&parents[0]);
-        writer.processor(&name, &parents, &[store.rows.store], move |next| {
+        writer.add_processor(&name, &parents, &[store.rows.store], move |next| {
             let (store, next) = (store.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
             crate::runtime::context::change_operator(
                 move |context: &mut Context<'_>, change: Change<'_, F, B>| -> ProcessResult {
@@ -440,7 +451,7 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
                         return Ok(());
                     }
                     let Change { timestamp, headers, new, .. } = change;
-                    for (_, row) in context.rows(store.rows.store).prefix_scan(&store.prefix(change.key)) {
+                    for (_, row) in context.rows(store.rows.store).prefix_scan(&store.foreign_key_prefix(change.key)) {
                         // A stored row starts with its 8-byte timestamp.
                         let subscription =
                             Subscription::decode(&row[8..]).map_err(crate::runtime::state::decode_error)?;
@@ -462,7 +473,7 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
 fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> AnyOperator {
     record_operator(move |context: &mut Context<'_>, record: Record<'_, K, SubscriptionResponse>| -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
-        let envelope = Envelope { topic, partition: Some(value.partition), timestamp, headers };
+        let envelope = RecordEnvelope { topic, partition: Some(value.partition), timestamp, headers };
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         context.output.push(envelope, key, Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(&value.bytes)));
         Ok(())
@@ -478,9 +489,9 @@ fn add_response_resolver<K: Key, A: Datum, B: Datum, R: Datum>(
     is_left_join: bool,
     join: Joiner<A, B, R>,
 ) -> usize {
-    let (view, stores) = (left.view(), left.stores());
-    graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.processor(&name, &writer.parents(), &stores, move |next| {
+    let (view, stores) = (left.view(), left.store_indexes());
+    graph.add_operator(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
+        writer.add_processor(&name, &writer.parents(), &stores, move |next| {
             AnyOperator::from_record_operator(ResponseResolver {
                 view: view.clone(),
                 is_left_join,
@@ -492,7 +503,7 @@ fn add_response_resolver<K: Key, A: Datum, B: Datum, R: Datum>(
 }
 
 struct ResponseResolver<K, A, B, R> {
-    view: Arc<dyn View<K, A>>,
+    view: Arc<dyn TableView<K, A>>,
     is_left_join: bool,
     join: Joiner<A, B, R>,
     next: RecordForwarder<K, Option<R>>,

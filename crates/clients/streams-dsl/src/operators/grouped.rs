@@ -5,14 +5,14 @@ use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::kstream::{KStream, RepartitionNodes};
 use crate::operators::ktable::{KTable, UpstreamTable};
-use crate::output::Envelope;
+use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
     AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, RecordOperator, change_operator,
 };
-use crate::runtime::graph::{Graph, OperatorProperties, Writer};
+use crate::runtime::graph::{Graph, NodeWriter, OperatorProperties};
 use crate::runtime::source::{InputRecord, Source};
-use crate::runtime::state::{KeyValueState, View};
+use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -46,10 +46,10 @@ impl<K, V> Clone for KGroupedStream<K, V> {
 pub(crate) struct AggregateFunctions<K, V, A> {
     /// Returns the initial value.
     pub(crate) start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
-    pub(crate) add: Add<K, V, A>,
+    pub(crate) add: Aggregator<K, V, A>,
 }
 
-type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
+type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
 
 impl<K, V, A> Clone for AggregateFunctions<K, V, A> {
     fn clone(&self) -> Self {
@@ -112,7 +112,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, V::NonNull> {
-        let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store.into().name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
@@ -125,7 +125,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
-        let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store.into().name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
@@ -136,16 +136,16 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         functions: AggregateFunctions<K, V, A>,
     ) -> KTable<K, A> {
         let mut graph = self.stream.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), prefix);
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
         let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[above], &name, traits, {
+        let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let sends_old_values = table.sends_old_values.get();
-                writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
+                writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, functions, next) =
                         (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
                     AnyOperator::from_record_operator(StreamAggregate { rows, functions, sends_old_values, next })
@@ -160,16 +160,16 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     pub(crate) fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
         if !stream.repartition_required {
-            return (stream.operator, stream.sources.clone());
+            return (stream.operator_index, stream.source_node_names.clone());
         }
         let prefix = self.topic.as_deref().unwrap_or(store);
-        let names = RepartitionNodes::name(graph, prefix);
+        let names = RepartitionNodes::with_generated_names(graph, prefix);
         let operator = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
             Some(operator) => {
-                graph.add_parent(stream.operator, operator);
+                graph.add_parent(stream.operator_index, operator);
                 operator
             }
-            None => names.add::<K, V>(graph, stream.operator, &stream.keys),
+            None => names.add_to_graph::<K, V>(graph, stream.operator_index, &stream.keys),
         };
         self.repartition_node.set(Some(operator));
         (operator, BTreeSet::from([graph.operators[operator].name.clone()]))
@@ -182,13 +182,13 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 
 /// A table of aggregates, which always has a store.
 pub(crate) struct AggregatedTable<K, A> {
-    view: Arc<dyn View<K, A>>,
+    view: Arc<dyn TableView<K, A>>,
     store: usize,
     pub(crate) sends_old_values: Cell<bool>,
 }
 
 impl<K, A> AggregatedTable<K, A> {
-    pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> AggregatedTable<K, A> {
+    pub(crate) fn new(view: Arc<dyn TableView<K, A>>, store: usize) -> AggregatedTable<K, A> {
         AggregatedTable { view, store, sends_old_values: Cell::new(false) }
     }
 }
@@ -199,11 +199,11 @@ impl<K, A> UpstreamTable<K, A> for AggregatedTable<K, A> {
         true
     }
 
-    fn view(&self) -> Arc<dyn View<K, A>> {
+    fn view(&self) -> Arc<dyn TableView<K, A>> {
         self.view.clone()
     }
 
-    fn stores(&self) -> Vec<usize> {
+    fn store_indexes(&self) -> Vec<usize> {
         vec![self.store]
     }
 }
@@ -222,8 +222,8 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
             context.drop_record();
             return Ok(());
         };
-        let row = self.rows.key(key);
-        let (was, at) = self.rows.row(context, &row)?.unzip();
+        let row = self.rows.encode_key(key);
+        let (was, at) = self.rows.read_row(context, &row)?.unzip();
         // The result has the maximum timestamp of its inputs, not that of the last one to arrive.
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
         // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
@@ -239,7 +239,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
 /// A table regrouped by a new key, ready to be aggregated.
 pub struct KGroupedTable<K, V> {
     graph: Rc<RefCell<Graph>>,
-    operator: usize,
+    operator_index: usize,
     topic: Option<String>,
     explicit_name: Option<String>,
     repartition_node: Rc<Cell<Option<usize>>>,
@@ -253,24 +253,25 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     ) -> KGroupedTable<K, V> {
         let select = Arc::new(select);
         let mut graph = table.graph.borrow_mut();
-        let name = graph.name(table.explicit_name.as_deref(), "KTABLE-SELECT-");
-        let operator = graph.add(&[table.operator], &name.clone(), OperatorProperties::default(), move |writer| {
-            let parents = writer.parents();
-            let only_latest = writer.is_versioned(&parents[0]);
-            writer.processor(&name, &parents, &[], move |next| {
-                let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
-                change_operator(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
-                    true => Ok(()),
-                    false => rekey(context, change, &*select, &next),
-                })
+        let name = graph.name_or_generate(table.explicit_name.as_deref(), "KTABLE-SELECT-");
+        let operator_index =
+            graph.add_operator(&[table.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
+                let parents = writer.parents();
+                let only_latest = writer.is_versioned(&parents[0]);
+                writer.add_processor(&name, &parents, &[], move |next| {
+                    let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
+                    change_operator(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
+                        true => Ok(()),
+                        false => forward_regrouped_change(context, change, &*select, &next),
+                    })
+                });
             });
-        });
         drop(graph);
         table.table.enable_old_values(true);
         let (graph, topic) = (table.graph.clone(), table.explicit_name.clone());
         KGroupedTable {
             graph,
-            operator,
+            operator_index,
             topic,
             explicit_name: None,
             repartition_node: Rc::default(),
@@ -283,7 +284,14 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
         let (graph, topic, repartition_node) = (self.graph.clone(), self.topic.clone(), self.repartition_node.clone());
         let explicit_name = Some(name.to_owned());
-        KGroupedTable { graph, operator: self.operator, topic, explicit_name, repartition_node, values: PhantomData }
+        KGroupedTable {
+            graph,
+            operator_index: self.operator_index,
+            topic,
+            explicit_name,
+            repartition_node,
+            values: PhantomData,
+        }
     }
 
     /// Counts the rows of each key.
@@ -330,33 +338,33 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         &self,
         prefix: &str,
         store: Materialized,
-        add: Add<K, V, A>,
-        remove: Add<K, V, A>,
+        add: Aggregator<K, V, A>,
+        remove: Aggregator<K, V, A>,
     ) -> KTable<K, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.name(&mut graph, "KTABLE-AGGREGATE-");
+        let store = store.name_or_generate(&mut graph, "KTABLE-AGGREGATE-");
         let explicit_name = self.explicit_name.as_deref();
         let sink = graph.name_with_suffix(explicit_name, "-sink", "KSTREAM-SINK-");
         let source = graph.name_with_suffix(explicit_name, "-source", "KSTREAM-SOURCE-");
-        let name = graph.name(explicit_name, prefix);
+        let name = graph.name_or_generate(explicit_name, prefix);
         let topic = format!("{}-repartition", self.topic.as_deref().unwrap_or(&store));
-        let topic = graph.topic(&topic, true);
+        let topic = graph.register_topic(&topic, true);
         let above = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
             Some(operator) => {
-                graph.add_parent(self.operator, operator);
+                graph.add_parent(self.operator_index, operator);
                 operator
             }
-            None => add_repartition_topic::<K, V>(&mut graph, self.operator, topic, sink, source),
+            None => add_repartition_topic::<K, V>(&mut graph, self.operator_index, topic, sink, source),
         };
         self.repartition_node.set(Some(above));
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, default_key_codec::<K>());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[above], &name, traits, {
+        let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let send_old_values = table.sends_old_values.get();
-                writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
+                writer.add_processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, add, remove, next) =
                         (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
                     AnyOperator::from_change_operator(TableAggregate {
@@ -376,7 +384,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
 
 /// Regroups the changes of a table by a new key. If a row's grouping key is unchanged, forwards a single change.
 /// Otherwise forwards a removal for the old grouping key, followed by an addition for the new one.
-fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
+fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
     context: &mut Context<'_>,
     change: Change<'_, K0, V0>,
     select: &dyn Fn(&K0, &V0) -> (R, V),
@@ -417,18 +425,18 @@ fn add_repartition_topic<K: Datum, V: Datum>(
     sink: String,
     source: String,
 ) -> usize {
-    graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
-        writer.sink(&sink, &writer.parents(), topic, move |_| {
+    graph.add_operator(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut NodeWriter<'_>| {
+        writer.add_sink(&sink, &writer.parents(), topic, move |_| {
             change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
                 let Change { key, new, old, timestamp, headers, .. } = change;
-                let envelope = Envelope { topic, partition: None, timestamp, headers };
+                let envelope = RecordEnvelope { topic, partition: None, timestamp, headers };
                 let key = |bytes: &mut Vec<u8>| key.encode(bytes);
                 context.output.push(envelope, Some(key), Some(|bytes: &mut Vec<u8>| encode_change(new, old, bytes)));
                 Ok(())
             })
         });
         let factory = |next: &[usize]| Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>;
-        writer.source(&source, topic, Box::new(factory));
+        writer.add_source(&source, topic, Box::new(factory));
     })
 }
 
@@ -497,8 +505,8 @@ impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
 
 struct TableAggregate<K, V, A> {
     rows: KeyValueState<K, A>,
-    add: Add<K, V, A>,
-    remove: Add<K, V, A>,
+    add: Aggregator<K, V, A>,
+    remove: Aggregator<K, V, A>,
     sends_old_values: bool,
     next: Arc<ChangeForwarder<K, A>>,
 }
@@ -506,8 +514,8 @@ struct TableAggregate<K, V, A> {
 impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V, A> {
     fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let Change { key, .. } = change;
-        let row = self.rows.key(key);
-        let (was, at) = self.rows.row(context, &row)?.unzip();
+        let row = self.rows.encode_key(key);
+        let (was, at) = self.rows.read_row(context, &row)?.unzip();
         let old = if self.sends_old_values { was.clone() } else { None };
         let mut new = match change.old {
             Some(removed) => (self.remove)(key, removed, was),

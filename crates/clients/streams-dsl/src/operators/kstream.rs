@@ -5,10 +5,10 @@ use crate::operators::builder::Materialized;
 use crate::operators::grouped::KGroupedStream;
 use crate::operators::ktable::KTable;
 use crate::operators::table_source::{SourceTable, SourceTableStore};
-use crate::output::Envelope;
+use crate::output::RecordEnvelope;
 use crate::record::Record;
 use crate::runtime::context::{Context, ProcessResult, RecordForwarder, record_operator};
-use crate::runtime::graph::{Graph, OperatorProperties, Writer};
+use crate::runtime::graph::{Graph, NodeWriter, OperatorProperties};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::KeyValueState;
 use std::cell::{Cell, RefCell};
@@ -38,10 +38,10 @@ use std::sync::Arc;
 /// ```
 pub struct KStream<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
-    pub(crate) operator: usize,
+    pub(crate) operator_index: usize,
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
-    pub(crate) sources: BTreeSet<String>,
+    pub(crate) source_node_names: BTreeSet<String>,
     pub(crate) keys: SharedKeyCodec<K>,
     /// Whether an upstream operator changed the key. If so, the stream must be repartitioned before a join or a
     /// stateful operator.
@@ -57,9 +57,9 @@ impl<K, V> Clone for KStream<K, V> {
     fn clone(&self) -> Self {
         KStream {
             graph: self.graph.clone(),
-            operator: self.operator,
+            operator_index: self.operator_index,
             name: self.name.clone(),
-            sources: self.sources.clone(),
+            source_node_names: self.source_node_names.clone(),
             keys: self.keys.clone(),
             repartition_required: self.repartition_required,
             repartition_node: self.repartition_node.clone(),
@@ -72,18 +72,18 @@ impl<K, V> Clone for KStream<K, V> {
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub(crate) fn new(
         graph: &Rc<RefCell<Graph>>,
-        operator: usize,
+        operator_index: usize,
         name: String,
-        sources: BTreeSet<String>,
+        source_node_names: BTreeSet<String>,
         keys: SharedKeyCodec<K>,
         repartition_required: bool,
     ) -> KStream<K, V> {
         let (graph, repartition_node) = (graph.clone(), Rc::default());
         KStream {
             graph,
-            operator,
+            operator_index,
             name,
-            sources,
+            source_node_names,
             keys,
             repartition_required,
             repartition_node,
@@ -108,12 +108,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         factory: impl Fn(&[usize]) -> crate::runtime::context::AnyOperator + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), prefix);
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
+        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], factory)
+            move |writer| writer.add_processor(&name, &writer.parents(), &[], factory)
         });
-        KStream::new(&self.graph, operator, name, self.sources.clone(), keys, is_rekeyed)
+        KStream::new(&self.graph, operator, name, self.source_node_names.clone(), keys, is_rekeyed)
     }
 
     /// Keeps the events for which `test` returns `true`.
@@ -198,7 +198,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         &self,
         map: impl Fn(Option<&K>, &V) -> (R, V2) + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V2> {
-        self.rekey("KSTREAM-MAP-", move |key, value| Some(map(key, value)))
+        self.add_key_changing_operator("KSTREAM-MAP-", move |key, value| Some(map(key, value)))
     }
 
     /// Maps each event to any number of keys and values.
@@ -207,10 +207,10 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         &self,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V2> {
-        self.rekey("KSTREAM-FLATMAP-", map)
+        self.add_key_changing_operator("KSTREAM-FLATMAP-", map)
     }
 
-    fn rekey<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
+    fn add_key_changing_operator<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
         &self,
         prefix: &str,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
@@ -245,12 +245,13 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     #[must_use]
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-MERGE-");
-        let operator = graph.add(&[self.operator, other.operator], &name, OperatorProperties::default(), {
-            let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], pass_through::<K, V>)
-        });
-        let sources = &self.sources | &other.sources;
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-MERGE-");
+        let operator =
+            graph.add_operator(&[self.operator_index, other.operator_index], &name, OperatorProperties::default(), {
+                let name = name.clone();
+                move |writer| writer.add_processor(&name, &writer.parents(), &[], pass_through_operator::<K, V>)
+            });
+        let sources = &self.source_node_names | &other.source_node_names;
         KStream::new(
             &self.graph,
             operator,
@@ -266,16 +267,16 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn split(&self) -> BranchedKStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-BRANCH-");
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-BRANCH-");
+        let split_operator_index = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let (name, tests) = (name.clone(), tests.clone());
             move |writer| {
                 let tests: BranchPredicates<K, V> = tests.take().into();
-                writer.processor(&name, &writer.parents(), &[], move |next| {
+                writer.add_processor(&name, &writer.parents(), &[], move |next| {
                     let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
                     record_operator(move |context, record: Record<'_, K, V>| {
                         match tests.iter().position(|test| test(record.key, record.value)) {
-                            Some(branch) => next.forward_to(branch, context, record),
+                            Some(branch) => next.forward_to_child(branch, context, record),
                             None => Ok(()),
                         }
                     })
@@ -283,12 +284,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             }
         });
         drop(graph);
-        BranchedKStream { upstream: self.clone(), operator, name, tests }
+        BranchedKStream { upstream: self.clone(), split_operator_index, name, tests }
     }
 }
 
 /// Creates an operator that forwards records unchanged.
-fn pass_through<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
+fn pass_through_operator<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
     let next = RecordForwarder::<K, V>::new(next);
     record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
@@ -299,7 +300,7 @@ type BranchPredicates<K, V> = Arc<[BranchPredicate<K, V>]>;
 /// A stream that is being split into branches.
 pub struct BranchedKStream<K, V> {
     upstream: KStream<K, V>,
-    operator: usize,
+    split_operator_index: usize,
     name: String,
     tests: Rc<RefCell<Vec<BranchPredicate<K, V>>>>,
 }
@@ -309,31 +310,31 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
     #[must_use]
     pub fn branch(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         let number = self.tests.borrow().len() + 1;
-        self.add(&number.to_string(), Box::new(test))
+        self.add_branch(&number.to_string(), Box::new(test))
     }
 
     /// Adds a branch for all remaining events and ends the split.
     #[must_use]
     pub fn default_branch(self) -> KStream<K, V> {
-        self.add("0", Box::new(|_, _| true))
+        self.add_branch("0", Box::new(|_, _| true))
     }
 
-    fn add(&self, suffix: &str, test: BranchPredicate<K, V>) -> KStream<K, V> {
+    fn add_branch(&self, suffix: &str, test: BranchPredicate<K, V>) -> KStream<K, V> {
         self.tests.borrow_mut().push(test);
         let name = format!("{}{suffix}", self.name);
         let mut graph = self.upstream.graph.borrow_mut();
         // Kafka Streams generates a name here without using it, which shifts the numbers of later names.
         graph.generate_name("");
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let operator = graph.add_operator(&[self.split_operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], pass_through::<K, V>)
+            move |writer| writer.add_processor(&name, &writer.parents(), &[], pass_through_operator::<K, V>)
         });
         let above = &self.upstream;
         KStream::new(
             &above.graph,
             operator,
             name,
-            above.sources.clone(),
+            above.source_node_names.clone(),
             above.keys.clone(),
             above.repartition_required,
         )
@@ -344,10 +345,13 @@ impl<K: Key, V: Value> KStream<K, V> {
     /// Writes the events to a topic, partitioned by key.
     pub fn to(&self, topic: &str) {
         let mut graph = self.graph.borrow_mut();
-        let (name, topic) = (graph.name(self.explicit_name.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
+        let (name, topic) = (
+            graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-SINK-"),
+            graph.register_topic(topic, false),
+        );
         let keys = self.keys.clone();
-        graph.add(&[self.operator], &name.clone(), OperatorProperties::default(), move |writer| {
-            writer.sink(&name, &writer.parents(), topic, move |_| sink::<K, V>(topic, keys.clone()));
+        graph.add_operator(&[self.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
+            writer.add_sink(&name, &writer.parents(), topic, move |_| sink_operator::<K, V>(topic, keys.clone()));
         });
     }
 
@@ -358,7 +362,7 @@ impl<K: Key, V: Value> KStream<K, V> {
     pub fn repartition(&self) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KSTREAM-REPARTITION-"));
-        let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator, &name, &self.keys);
+        let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
         drop(graph);
         KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
     }
@@ -370,13 +374,13 @@ impl<K: Key, V: Value> KStream<K, V> {
         }
         let mut graph = self.graph.borrow_mut();
         let prefix = topic.unwrap_or(&self.name);
-        let names = RepartitionNodes::name(&mut graph, prefix);
+        let names = RepartitionNodes::with_generated_names(&mut graph, prefix);
         let source = names.source.clone();
         // If a stream is joined twice, both joins share one repartition topic. Kafka Streams still generates node names
         // for the second join, so this code does too.
         let operator = match self.repartition_node.get() {
             Some(operator) if topic.is_none() => operator,
-            _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),
+            _ => names.add_to_graph::<K, V>(&mut graph, self.operator_index, &self.keys),
         };
         self.repartition_node.set(Some(operator));
         let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
@@ -389,21 +393,22 @@ impl<K: Key, V: Value> KStream<K, V> {
     pub fn to_table(&self, store: impl Into<Materialized>) -> KTable<K, V::NonNull> {
         let store = store.into();
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-TOTABLE-");
-        let store_name = store.name(&mut graph, "KSTREAM-TOTABLE-");
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-TOTABLE-");
+        let store_name = store.name_or_generate(&mut graph, "KSTREAM-TOTABLE-");
         let rows = KeyValueState::new(&mut graph, &store_name, self.keys.clone());
         let (above, sources) = match self.repartition_required {
             true => {
-                let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator, &name, &self.keys);
+                let (operator, source) =
+                    add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
                 (operator, BTreeSet::from([source]))
             }
-            false => (self.operator, self.sources.clone()),
+            false => (self.operator_index, self.source_node_names.clone()),
         };
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), store.is_named()));
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[above], &name, traits, {
+        let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
-            move |writer| table.write::<V>(writer, &name, &writer.parents())
+            move |writer| table.write_node::<V>(writer, &name, &writer.parents())
         });
         KTable::new(&self.graph, operator, name, sources, self.keys.clone(), table)
     }
@@ -425,7 +430,7 @@ impl<K: Key, V: Value> KStream<K, V> {
 }
 
 /// Creates a sink operator that writes to a topic.
-pub(crate) fn sink<K: 'static, V: Value>(
+pub(crate) fn sink_operator<K: 'static, V: Value>(
     topic: usize,
     keys: SharedKeyCodec<K>,
 ) -> crate::runtime::context::AnyOperator {
@@ -433,7 +438,7 @@ pub(crate) fn sink<K: 'static, V: Value>(
         let Record { timestamp, headers, .. } = record;
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
-        context.output.push(Envelope { topic, partition: None, timestamp, headers }, key, value);
+        context.output.push(RecordEnvelope { topic, partition: None, timestamp, headers }, key, value);
         Ok(())
     })
 }
@@ -447,7 +452,7 @@ pub(crate) struct RepartitionNodes {
 }
 
 impl RepartitionNodes {
-    pub(crate) fn name(graph: &mut Graph, prefix: &str) -> RepartitionNodes {
+    pub(crate) fn with_generated_names(graph: &mut Graph, prefix: &str) -> RepartitionNodes {
         let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
         let numbered =
             ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.generate_name(prefix));
@@ -455,28 +460,38 @@ impl RepartitionNodes {
             true => numbered,
             false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
         };
-        RepartitionNodes { topic: graph.topic(&topic, true), sink, filter, source }
+        RepartitionNodes { topic: graph.register_topic(&topic, true), sink, filter, source }
     }
 
     /// Adds the operator that writes records to the repartition topic and reads them back.
-    pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &SharedKeyCodec<K>) -> usize {
+    pub(crate) fn add_to_graph<K: 'static, V: Value>(
+        self,
+        graph: &mut Graph,
+        above: usize,
+        keys: &SharedKeyCodec<K>,
+    ) -> usize {
         let (RepartitionNodes { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
-        graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
-            let keeps_null_keys = writer.keeps_null_keys();
-            writer.processor(&filter, &writer.parents(), &[], move |next| {
-                let next = RecordForwarder::<K, V>::new(next);
-                record_operator(move |context, record: Record<'_, K, V>| {
-                    match keeps_null_keys || record.key.is_some() {
-                        true => next.forward(context, record),
-                        false => Ok(()),
-                    }
-                })
-            });
-            let sink_keys = keys.clone();
-            writer.sink(&sink_name, &[filter], topic, move |_| sink::<K, V>(topic, sink_keys.clone()));
-            let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
-            writer.source(&source, topic, Box::new(factory));
-        })
+        graph.add_operator(
+            &[above],
+            &source.clone(),
+            OperatorProperties::default(),
+            move |writer: &mut NodeWriter<'_>| {
+                let keeps_null_keys = writer.keeps_null_keys();
+                writer.add_processor(&filter, &writer.parents(), &[], move |next| {
+                    let next = RecordForwarder::<K, V>::new(next);
+                    record_operator(move |context, record: Record<'_, K, V>| {
+                        match keeps_null_keys || record.key.is_some() {
+                            true => next.forward(context, record),
+                            false => Ok(()),
+                        }
+                    })
+                });
+                let sink_keys = keys.clone();
+                writer.add_sink(&sink_name, &[filter], topic, move |_| sink_operator::<K, V>(topic, sink_keys.clone()));
+                let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+                writer.add_source(&source, topic, Box::new(factory));
+            },
+        )
     }
 }
 
@@ -487,9 +502,9 @@ pub(crate) fn add_repartition_topic<K: 'static, V: Value>(
     prefix: &str,
     keys: &SharedKeyCodec<K>,
 ) -> (usize, String) {
-    let names = RepartitionNodes::name(graph, prefix);
+    let names = RepartitionNodes::with_generated_names(graph, prefix);
     let source = names.source.clone();
-    (names.add::<K, V>(graph, above, keys), source)
+    (names.add_to_graph::<K, V>(graph, above, keys), source)
 }
 
 /// Returns whether `name` has the form of a name generated by Kafka Streams.

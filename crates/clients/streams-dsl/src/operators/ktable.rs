@@ -7,7 +7,7 @@ use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordForwarder, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
-use crate::runtime::state::{KeyValueState, View};
+use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,10 +21,10 @@ pub(crate) trait UpstreamTable<K, V> {
     fn enable_old_values(&self, force: bool) -> bool;
 
     /// Returns a view of the rows for a join, materializing the table if necessary.
-    fn view(&self) -> Arc<dyn View<K, V>>;
+    fn view(&self) -> Arc<dyn TableView<K, V>>;
 
     /// Returns the stores that [`UpstreamTable::view`] reads.
-    fn stores(&self) -> Vec<usize>;
+    fn store_indexes(&self) -> Vec<usize>;
 
     /// Materializes the table in a store with this name. Returns `false` if this kind of table does not support that.
     fn materialize_as(&self, _graph: &mut Graph, _name: &str, _keys: &SharedKeyCodec<K>) -> bool {
@@ -58,10 +58,10 @@ pub(crate) trait UpstreamTable<K, V> {
 /// ```
 pub struct KTable<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
-    pub(crate) operator: usize,
+    pub(crate) operator_index: usize,
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
-    pub(crate) sources: BTreeSet<String>,
+    pub(crate) source_node_names: BTreeSet<String>,
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) table: Rc<dyn UpstreamTable<K, V>>,
     /// The name of the next operator, if one was given.
@@ -72,9 +72,9 @@ impl<K, V> Clone for KTable<K, V> {
     fn clone(&self) -> Self {
         KTable {
             graph: self.graph.clone(),
-            operator: self.operator,
+            operator_index: self.operator_index,
             name: self.name.clone(),
-            sources: self.sources.clone(),
+            source_node_names: self.source_node_names.clone(),
             keys: self.keys.clone(),
             table: self.table.clone(),
             explicit_name: self.explicit_name.clone(),
@@ -84,7 +84,7 @@ impl<K, V> Clone for KTable<K, V> {
 
 /// A table that is fully replicated to every application instance.
 pub struct GlobalKTable<K, V> {
-    pub(crate) view: Arc<dyn View<K, V>>,
+    pub(crate) view: Arc<dyn TableView<K, V>>,
 }
 
 impl<K, V> Clone for GlobalKTable<K, V> {
@@ -96,13 +96,13 @@ impl<K, V> Clone for GlobalKTable<K, V> {
 impl<K: Key, V: Datum> KTable<K, V> {
     pub(crate) fn new(
         graph: &Rc<RefCell<Graph>>,
-        operator: usize,
+        operator_index: usize,
         name: String,
-        sources: BTreeSet<String>,
+        source_node_names: BTreeSet<String>,
         keys: SharedKeyCodec<K>,
         table: Rc<dyn UpstreamTable<K, V>>,
     ) -> KTable<K, V> {
-        KTable { graph: graph.clone(), operator, name, sources, keys, table, explicit_name: None }
+        KTable { graph: graph.clone(), operator_index, name, source_node_names, keys, table, explicit_name: None }
     }
 
     /// Returns this table with a name for its next operator. The name also prefixes that operator's internal topics and
@@ -118,7 +118,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn materialized(self, store: &str) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         if self.table.materialize_as(&mut graph, store, &self.keys) {
-            graph.operators[self.operator].properties.is_versioned = Some(false);
+            graph.operators[self.operator_index].properties.is_versioned = Some(false);
         } else {
             graph.set_invalid(format!(
                 "table {} already has a state store; name the store where the table is created",
@@ -191,8 +191,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
         factory: impl Fn(OptionalTableStore<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> AnyOperator + Send + Sync + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
-        let (name, derived) = (graph.name(self.explicit_name.as_deref(), prefix), Rc::new(derived));
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let (name, derived) = (graph.name_or_generate(self.explicit_name.as_deref(), prefix), Rc::new(derived));
+        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let (name, derived) = (name.clone(), derived.clone());
             move |writer| {
                 let parents = writer.parents();
@@ -200,24 +200,24 @@ impl<K: Key, V: Datum> KTable<K, V> {
                 let keeper =
                     OptionalTableStore { rows: derived.rows.take(), sends_old_values: derived.sends_old_values.get() };
                 let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
-                writer.processor(&name, &parents, &stores, move |next| {
+                writer.add_processor(&name, &parents, &stores, move |next| {
                     factory(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
                 });
             }
         });
-        KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), derived)
+        KTable::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), derived)
     }
 
     /// Converts the table's changes to a stream. A deletion becomes a null value.
     #[must_use]
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
+        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], events::<K, V>)
+            move |writer| writer.add_processor(&name, &writer.parents(), &[], to_stream_operator::<K, V>)
         });
-        KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), false)
+        KStream::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), false)
     }
 
     /// Regroups the rows for aggregation. `select` returns the new key and value; a null key omits the row.
@@ -230,7 +230,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     }
 }
 
-fn events<K: 'static, V: Datum>(next: &[usize]) -> AnyOperator {
+fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> AnyOperator {
     let next = RecordForwarder::<K, Option<V>>::new(next);
     change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
         let Change { key, timestamp, headers, .. } = change;
@@ -281,15 +281,15 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for Deriv
         self.sends_old_values.get()
     }
 
-    fn view(&self) -> Arc<dyn View<K, R>> {
+    fn view(&self) -> Arc<dyn TableView<K, R>> {
         match &*self.rows.borrow() {
             Some(rows) => Arc::new(rows.clone()),
             None => Arc::new(DerivedView { upstream: self.upstream.view(), map: self.map.clone() }),
         }
     }
 
-    fn stores(&self) -> Vec<usize> {
-        self.store.get().map_or_else(|| self.upstream.stores(), |store| vec![store])
+    fn store_indexes(&self) -> Vec<usize> {
+        self.store.get().map_or_else(|| self.upstream.store_indexes(), |store| vec![store])
     }
 
     fn materialize_as(&self, graph: &mut Graph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
@@ -301,11 +301,11 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for Deriv
 }
 
 struct DerivedView<K, V, R> {
-    upstream: Arc<dyn View<K, V>>,
+    upstream: Arc<dyn TableView<K, V>>,
     map: RowMapper<K, V, R>,
 }
 
-impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
+impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get(context, key)?;
         Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
@@ -344,7 +344,7 @@ impl<K: Key, V: Datum> OptionalTableStore<K, V> {
         next: &Arc<ChangeForwarder<K, V>>,
     ) -> ProcessResult {
         let Some(rows) = &self.rows else { return next.forward(context, change) };
-        let row = rows.key(change.key);
+        let row = rows.encode_key(change.key);
         rows.set(context, &row, change.new, change.timestamp);
         next.emit(context, rows.store, || row, change.timestamp, change)
     }

@@ -117,7 +117,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     ///
     /// Panics if the store was not listed when the processor was added.
     pub fn get<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>, key: &SK) -> Result<Option<SV>, TaskError> {
-        Ok(store.0.row(self.context, &store.0.key(key))?.map(|(value, _)| value))
+        Ok(store.0.read_row(self.context, &store.0.encode_key(key))?.map(|(value, _)| value))
     }
 
     /// Sets the value of a key, or deletes it if `value` is `None`.
@@ -126,7 +126,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     ///
     /// Panics if the store was not listed when the processor was added.
     pub fn put<SK, SV: Datum>(&mut self, store: &KeyValueStore<SK, SV>, key: &SK, value: Option<&SV>) {
-        store.0.put(self.context, &store.0.key(key), value, self.now);
+        store.0.put(self.context, &store.0.encode_key(key), value, self.now);
     }
 
     /// Returns all keys and values, ordered by the serialized keys.
@@ -183,17 +183,17 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             }
         }
         let schedules = supplier().schedules().into_iter();
-        let schedules: Vec<(Schedule, usize)> = schedules.map(|schedule| (schedule, graph.clock())).collect();
-        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
+        let schedules: Vec<(Schedule, usize)> = schedules.map(|schedule| (schedule, graph.allocate_clock())).collect();
+        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| {
-                writer.processor(&name, &writer.parents(), &ids, move |next| {
+                writer.add_processor(&name, &writer.parents(), &ids, move |next| {
                     AnyOperator::from_record_operator::<K, V>(ProcessorAdapter {
                         processor: supplier(),
                         next: RecordForwarder::new(next),
                     })
                 });
-                schedules.into_iter().for_each(|(schedule, next)| writer.schedule(schedule, next));
+                schedules.into_iter().for_each(|(schedule, next)| writer.schedule_punctuation(schedule, next));
             }
         });
         drop(graph);
@@ -201,7 +201,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             &self.graph,
             operator,
             name,
-            self.sources.clone(),
+            self.source_node_names.clone(),
             default_key_codec::<<P::Key as Value>::NonNull>(),
             true,
         )

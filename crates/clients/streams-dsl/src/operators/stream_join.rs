@@ -9,7 +9,7 @@ use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
 use crate::runtime::graph::{Graph, OperatorProperties, StoreKind};
-use crate::runtime::state::{Segments, decode_error, split_row_key};
+use crate::runtime::state::{SegmentedStore, decode_error, split_row_key};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
 use std::ops::Bound;
@@ -97,61 +97,74 @@ impl<K: Key, A: Value> KStream<K, A> {
         let left = self.repartitioned_if_needed(topic("-left").as_deref());
         let right = other.repartitioned_if_needed(topic("-right").as_deref());
         let mut graph = self.graph.borrow_mut();
-        let sources = &left.sources | &right.sources;
-        graph.copartitioned.push(sources.clone());
-        let names = Names::new(&mut graph, explicit_name, kind);
+        let sources = &left.source_node_names | &right.source_node_names;
+        graph.copartition_groups.push(sources.clone());
+        let names = StreamJoinNames::new(&mut graph, explicit_name, kind);
         let join_stores = JoinStores {
-            left: names.store(&mut graph, 0, windows),
-            right: names.store(&mut graph, 1, windows),
-            unmatched: (kind.emits_unmatched_left && !windows.emit_unmatched_eagerly)
+            left: names.add_window_store(&mut graph, 0, windows),
+            right: names.add_window_store(&mut graph, 1, windows),
+            unmatched_store: (kind.emits_unmatched_left && !windows.emit_unmatched_eagerly)
                 .then(|| OuterJoinStore::new(&mut graph, &names.generated_names[0])),
-            stream_time_clock: graph.clock(),
+            stream_time_clock: graph.allocate_clock(),
         };
         let keys = self.keys.clone();
         add_window_store_node::<K, A>(
             &mut graph,
-            left.operator,
+            left.operator_index,
             &names.windowed_nodes[0],
             join_stores.left,
             keys.clone(),
         );
         add_window_store_node::<K, B>(
             &mut graph,
-            right.operator,
+            right.operator_index,
             &names.windowed_nodes[1],
             join_stores.right,
             keys.clone(),
         );
         let traits = OperatorProperties { keeps_null_keys: kind.emits_unmatched_left, ..OperatorProperties::default() };
         let merge_node = names.merge_node.clone();
-        let operator = graph.add(&[left.operator, right.operator], &merge_node, traits, move |writer| {
-            let Names { windowed_nodes: [this_above, other_above], join_nodes, merge_node, .. } = names;
-            let [this, other] = &join_nodes;
-            let unmatched = join_stores.unmatched.iter().map(|unmatched| unmatched.store);
-            let reversed: Joiner<B::NonNull, A::NonNull, R> = {
-                let join = join.clone();
-                Arc::new(move |b, a| join(a, b))
-            };
-            let left_side =
-                JoinSide::<K, A, B, R>::new(join_stores, windows, true, kind.emits_unmatched_left, join, keys.clone());
-            let right_side =
-                JoinSide::<K, B, A, R>::new(join_stores, windows, false, kind.emits_unmatched_right, reversed, keys);
-            let stores: Vec<usize> = [join_stores.right.store].into_iter().chain(unmatched.clone()).collect();
-            writer.processor(this, &[this_above], &stores, left_side.into_factory());
-            let stores: Vec<usize> = [join_stores.left.store].into_iter().chain(unmatched).collect();
-            writer.processor(other, &[other_above], &stores, right_side.into_factory());
-            writer.processor(&merge_node, &join_nodes, &[], |next| {
-                let next = RecordForwarder::<K, R>::new(next);
-                record_operator(move |context, record: Record<'_, K, R>| next.forward(context, record))
+        let operator =
+            graph.add_operator(&[left.operator_index, right.operator_index], &merge_node, traits, move |writer| {
+                let StreamJoinNames { windowed_nodes: [this_above, other_above], join_nodes, merge_node, .. } = names;
+                let [this, other] = &join_nodes;
+                let unmatched = join_stores.unmatched_store.iter().map(|unmatched| unmatched.store);
+                let reversed: Joiner<B::NonNull, A::NonNull, R> = {
+                    let join = join.clone();
+                    Arc::new(move |b, a| join(a, b))
+                };
+                let left_side = JoinSide::<K, A, B, R>::new(
+                    join_stores,
+                    windows,
+                    true,
+                    kind.emits_unmatched_left,
+                    join,
+                    keys.clone(),
+                );
+                let right_side = JoinSide::<K, B, A, R>::new(
+                    join_stores,
+                    windows,
+                    false,
+                    kind.emits_unmatched_right,
+                    reversed,
+                    keys,
+                );
+                let stores: Vec<usize> = [join_stores.right.store].into_iter().chain(unmatched.clone()).collect();
+                writer.add_processor(this, &[this_above], &stores, left_side.into_factory());
+                let stores: Vec<usize> = [join_stores.left.store].into_iter().chain(unmatched).collect();
+                writer.add_processor(other, &[other_above], &stores, right_side.into_factory());
+                writer.add_processor(&merge_node, &join_nodes, &[], |next| {
+                    let next = RecordForwarder::<K, R>::new(next);
+                    record_operator(move |context, record: Record<'_, K, R>| next.forward(context, record))
+                });
             });
-        });
         drop(graph);
         KStream::new(&self.graph, operator, merge_node, sources, self.keys.clone(), false)
     }
 }
 
 /// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
-struct Names {
+struct StreamJoinNames {
     windowed_nodes: [String; 2],
     /// The auto-generated names of the two join nodes. The join's store names are derived from them, even if the user
     /// named the join explicitly.
@@ -160,8 +173,8 @@ struct Names {
     merge_node: String,
 }
 
-impl Names {
-    fn new(graph: &mut Graph, explicit_name: Option<&str>, kind: JoinKind) -> Names {
+impl StreamJoinNames {
+    fn new(graph: &mut Graph, explicit_name: Option<&str>, kind: JoinKind) -> StreamJoinNames {
         let windowed_nodes = ["-this-windowed", "-other-windowed"]
             .map(|suffix| graph.name_with_suffix(explicit_name, suffix, "KSTREAM-WINDOWED-"));
         let this =
@@ -173,7 +186,7 @@ impl Names {
             explicit_name.map_or_else(|| generated_names[at].clone(), |name| format!("{name}{suffix}"))
         };
         let join_nodes = [named(0, this.1), named(1, other.1)];
-        Names {
+        StreamJoinNames {
             windowed_nodes,
             merge_node: graph.name_with_suffix(explicit_name, "-merge", "KSTREAM-MERGE-"),
             generated_names,
@@ -181,11 +194,11 @@ impl Names {
         }
     }
 
-    fn store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> JoinWindowStore {
+    fn add_window_store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> JoinWindowStore {
         let name = format!("{}-store", self.generated_names[side]);
-        let sequence_counter = graph.clock();
+        let sequence_counter = graph.allocate_clock();
         JoinWindowStore {
-            rows: Segments::new(
+            rows: SegmentedStore::new(
                 graph,
                 &name,
                 windows.retention_ms(),
@@ -200,7 +213,7 @@ impl Names {
 struct JoinStores {
     left: JoinWindowStore,
     right: JoinWindowStore,
-    unmatched: Option<OuterJoinStore>,
+    unmatched_store: Option<OuterJoinStore>,
     /// Index of the entry in `Context::clocks` that holds the highest timestamp seen on either stream.
     stream_time_clock: usize,
 }
@@ -209,14 +222,14 @@ struct JoinStores {
 /// and the same timestamp.
 #[derive(Clone, Copy)]
 struct JoinWindowStore {
-    rows: Segments,
+    rows: SegmentedStore,
     sequence_counter: usize,
 }
 
 impl std::ops::Deref for JoinWindowStore {
-    type Target = Segments;
+    type Target = SegmentedStore;
 
-    fn deref(&self) -> &Segments {
+    fn deref(&self) -> &SegmentedStore {
         &self.rows
     }
 }
@@ -231,8 +244,8 @@ fn add_window_store_node<K: Key, V: Value>(
     keys: SharedKeyCodec<K>,
 ) {
     let name = name.to_owned();
-    graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.processor(&name, &writer.parents(), &[store.store], move |next| {
+    graph.add_operator(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
+        writer.add_processor(&name, &writer.parents(), &[store.store], move |next| {
             let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
             record_operator(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
                 next.forward(context, record)?;
@@ -264,31 +277,36 @@ struct OuterJoinStore {
     store: usize,
     changelog: usize,
     /// Index of the entry in `Context::clocks` that holds the timestamp of an unmatched event. The store is not scanned
-    /// for expired events until that event has expired. The entry is [`UNKNOWN`] if the store is empty, and after a
+    /// for expired events until that event has expired. The entry is [`UNKNOWN_TIMESTAMP`] if the store is empty, and after a
     /// restart.
     ///
     /// As in Kafka Streams, a scan sets the entry to the timestamp of the last event scanned, so other events may be
     /// emitted later than necessary.
-    oldest_time_clock: usize,
+    oldest_timestamp_clock_index: usize,
 }
 
-const UNKNOWN: i64 = -1;
+const UNKNOWN_TIMESTAMP: i64 = -1;
 
 impl OuterJoinStore {
     fn new(graph: &mut Graph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
-        let store = graph.store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
+        let store = graph.register_store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
         graph.stores[store].changelog_format = ChangelogFormat::Plain;
-        OuterJoinStore { store, changelog: graph.stores[store].changelog, oldest_time_clock: graph.clock() }
+        OuterJoinStore {
+            store,
+            changelog: graph.stores[store].changelog,
+            oldest_timestamp_clock_index: graph.allocate_clock(),
+        }
     }
 
-    fn key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
+    fn row_key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
         [&at.to_be_bytes()[..], &[u8::from(is_left)], key].concat()
     }
 
-    fn add(self, context: &mut Context<'_>, row: &[u8], is_left: bool, value: &impl Datum, at: Timestamp) {
-        const EMPTY: [u8; 5] = [1, 0, 0, 0, 0];
-        let mut list = context.rows(self.store).get(row).map_or(EMPTY.to_vec(), |list| list.into_owned());
+    fn add_unmatched(self, context: &mut Context<'_>, row: &[u8], is_left: bool, value: &impl Datum, at: Timestamp) {
+        const EMPTY_SERIALIZED_LIST: [u8; 5] = [1, 0, 0, 0, 0];
+        let mut list =
+            context.rows(self.store).get(row).map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
         let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list should start with its length");
         *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
         let start = list.len();
@@ -297,12 +315,12 @@ impl OuterJoinStore {
         let length = u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
-        let oldest = &mut context.clocks[self.oldest_time_clock];
-        *oldest = if *oldest == UNKNOWN { at.0 } else { at.0.min(*oldest) };
+        let oldest = &mut context.clocks[self.oldest_timestamp_clock_index];
+        *oldest = if *oldest == UNKNOWN_TIMESTAMP { at.0 } else { at.0.min(*oldest) };
     }
 
     fn put(self, context: &mut Context<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
-        context.log(self.changelog, row, list, at, Headers::NONE);
+        context.write_changelog(self.changelog, row, list, at, Headers::NONE);
         context.rows_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
     }
 
@@ -316,7 +334,7 @@ impl OuterJoinStore {
 
 /// Iterates over the event values in a serialized list of unmatched events, stripping the leading byte that identifies
 /// each value's join side.
-fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn unmatched_values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = &list[5..];
     std::iter::from_fn(move || {
         let (length, after) = rest.split_first_chunk()?;
@@ -329,8 +347,8 @@ fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// One side of the join: processes events of type `M` and looks for matches among the other stream's events of type
 /// `O`.
 struct JoinSide<K, M: Value, O: Value, R> {
-    other_store: Segments,
-    unmatched: Option<OuterJoinStore>,
+    other_store: SegmentedStore,
+    outer_join_store: Option<OuterJoinStore>,
     stream_time_clock: usize,
     is_left: bool,
     emits_unmatched: bool,
@@ -356,10 +374,10 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             true => (stores.right.rows, (windows.before_ms, windows.after_ms)),
             false => (stores.left.rows, (windows.after_ms, windows.before_ms)),
         };
-        let JoinStores { unmatched, stream_time_clock, .. } = stores;
+        let JoinStores { unmatched_store: outer_join_store, stream_time_clock, .. } = stores;
         JoinSide {
             other_store,
-            unmatched,
+            outer_join_store,
             stream_time_clock,
             is_left,
             emits_unmatched,
@@ -376,7 +394,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         move |next| {
             let JoinSide {
                 other_store,
-                unmatched,
+                outer_join_store,
                 stream_time_clock,
                 is_left,
                 emits_unmatched,
@@ -388,7 +406,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             let (keys, join, next) = (self.keys.clone(), self.join.clone(), RecordForwarder::new(next));
             AnyOperator::from_record_operator(JoinSide {
                 other_store,
-                unmatched,
+                outer_join_store,
                 stream_time_clock,
                 is_left,
                 emits_unmatched,
@@ -405,32 +423,32 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
     /// Emits the unmatched events whose join window has closed.
     fn emit_expired_unmatched(&self, context: &mut Context<'_>, unmatched: OuterJoinStore, now: i64) -> ProcessResult {
         let grace_ms = self.windows.grace_ms;
-        let oldest = context.clocks[unmatched.oldest_time_clock];
-        if oldest != UNKNOWN && oldest + self.span.1 + grace_ms >= now {
+        let oldest = context.clocks[unmatched.oldest_timestamp_clock_index];
+        if oldest != UNKNOWN_TIMESTAMP && oldest + self.span.1 + grace_ms >= now {
             return Ok(());
         }
-        context.clocks[unmatched.oldest_time_clock] = UNKNOWN;
+        context.clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
         let mut from = Bound::Unbounded;
         let mut is_open = [false; 2];
         while let Some((row, list)) = context.rows(unmatched.store).first_from(from.as_ref().map(Vec::as_slice)) {
             let (at, rest) = row.split_first_chunk().expect("a buffered event's key starts with its timestamp");
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
-            context.clocks[unmatched.oldest_time_clock] = at;
+            context.clocks[unmatched.oldest_timestamp_clock_index] = at;
             if is_open == [true; 2] {
                 break;
             }
             let wait_ms = if is_left { self.windows.after_ms } else { self.windows.before_ms };
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
-                if is_open == [true; 2] && values(&list).nth(1).is_some() {
+                if is_open == [true; 2] && unmatched_values(&list).nth(1).is_some() {
                     // Both sides have now reached an open window. Kafka Streams checks for that before each value
                     // rather than before each row, so it would stop at this row's second value. Stop here to match it.
                     break;
                 }
             } else {
                 let key = self.keys.decode(&rest[1..]).map_err(decode_error)?;
-                for value in values(&list) {
+                for value in unmatched_values(&list) {
                     self.emit_unmatched(context, &key, is_left, value, Timestamp(at))?;
                 }
                 unmatched.put(context, &row, None, Timestamp(now));
@@ -471,7 +489,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
                 return Ok(());
             }
         };
-        if let Some(unmatched) = self.unmatched.filter(|_| at.0 == now) {
+        if let Some(unmatched) = self.outer_join_store.filter(|_| at.0 == now) {
             self.emit_expired_unmatched(context, unmatched, now)?;
         }
         let mut row = Vec::new();
@@ -479,8 +497,8 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
         let partners = self.other_store.fetch(context, &row, (at.0 - self.span.0).max(0), at.0 + self.span.1);
         for (partner, other) in &partners {
             let (_, time, _) = split_row_key(partner);
-            if let Some(unmatched) = self.unmatched {
-                unmatched.remove(context, &OuterJoinStore::key(time, !self.is_left, &row), at);
+            if let Some(unmatched) = self.outer_join_store {
+                unmatched.remove(context, &OuterJoinStore::row_key(time, !self.is_left, &row), at);
             }
             let other = O::NonNull::decode(other).map_err(decode_error)?;
             let joined = (self.join)(Some(value), Some(&other));
@@ -489,9 +507,15 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
         if !self.emits_unmatched || !partners.is_empty() {
             return Ok(());
         }
-        match self.unmatched.filter(|_| at.0 + self.span.1 >= now) {
+        match self.outer_join_store.filter(|_| at.0 + self.span.1 >= now) {
             Some(unmatched) => {
-                unmatched.add(context, &OuterJoinStore::key(at.0, self.is_left, &row), self.is_left, value, at);
+                unmatched.add_unmatched(
+                    context,
+                    &OuterJoinStore::row_key(at.0, self.is_left, &row),
+                    self.is_left,
+                    value,
+                    at,
+                );
                 Ok(())
             }
             None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),

@@ -8,8 +8,8 @@ use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
-use crate::runtime::state::{View, decode_error};
-use crate::window::millis;
+use crate::runtime::state::{TableView, decode_error};
+use crate::window::to_clamped_millis;
 use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl<K, V> KTable<K, V> {
     /// their timestamp, so that they see late table updates.
     #[must_use]
     pub fn grace(&self, grace: Duration) -> Joined<'_, K, V> {
-        Joined { table: self, grace_ms: Some(millis(grace)) }
+        Joined { table: self, grace_ms: Some(to_clamped_millis(grace)) }
     }
 }
 
@@ -96,11 +96,11 @@ impl<K: Key, A: Value> KStream<K, A> {
         let Joined { table, grace_ms } = joined;
         let stream = self.repartitioned_if_needed(self.explicit_name.as_deref());
         let mut graph = self.graph.borrow_mut();
-        let sources = &stream.sources | &table.sources;
-        graph.copartitioned.push(sources.clone());
+        let sources = &stream.source_node_names | &table.source_node_names;
+        graph.copartition_groups.push(sources.clone());
         let prefix = if is_left_join { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" };
-        let name = graph.name(self.explicit_name.as_deref(), prefix);
-        let (view, mut stores) = (table.table.view(), table.table.stores());
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
+        let (view, mut stores) = (table.table.view(), table.table.store_indexes());
         let grace_buffer = grace_ms.map(|grace_ms| {
             let remembers = |&store: &usize| match graph.stores[store].kind {
                 StoreKind::Versioned { history_ms } => history_ms >= grace_ms,
@@ -111,24 +111,24 @@ impl<K: Key, A: Value> KStream<K, A> {
                     "{name}: a join grace period requires a versioned table whose history is at least as long"
                 ));
             }
-            let store = graph.store(&format!("{name}-Buffer"), StoreKind::KeyValue);
+            let store = graph.register_store(&format!("{name}-Buffer"), StoreKind::KeyValue);
             graph.stores[store].changelog_format = ChangelogFormat::Plain;
             let changelog = graph.stores[store].changelog;
             GraceBuffer {
                 store,
                 changelog,
                 grace_ms,
-                stream_time_clock: graph.clock(),
-                sequence_counter: graph.clock(),
+                stream_time_clock: graph.allocate_clock(),
+                sequence_counter: graph.allocate_clock(),
             }
         });
         stores.extend(grace_buffer.iter().map(|grace_buffer| grace_buffer.store));
         let traits = OperatorProperties { keeps_null_keys: is_left_join, ..OperatorProperties::default() };
         let keys = self.keys.clone();
-        let operator = graph.add(&[stream.operator], &name, traits, {
+        let operator = graph.add_operator(&[stream.operator_index], &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.processor(&name, &writer.parents(), &stores, move |next| {
+                writer.add_processor(&name, &writer.parents(), &stores, move |next| {
                     let (keys, view, join, next) =
                         (keys.clone(), view.clone(), join.clone(), RecordForwarder::new(next));
                     AnyOperator::from_record_operator::<K, A>(StreamTableJoin {
@@ -156,13 +156,13 @@ impl<K: Key, A: Value> KStream<K, A> {
     ) -> KStream<K, R> {
         let mut graph = self.graph.borrow_mut();
         // Kafka Streams uses the `KSTREAM-LEFTJOIN-` prefix for inner joins with a global table too.
-        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-LEFTJOIN-");
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-LEFTJOIN-");
         let traits = OperatorProperties { keeps_null_keys: is_left, ..OperatorProperties::default() };
         let (view, select) = (table.view.clone(), Arc::new(select));
-        let operator = graph.add(&[self.operator], &name, traits, {
+        let operator = graph.add_operator(&[self.operator_index], &name, traits, {
             let name = name.clone();
             move |writer| {
-                writer.processor(&name, &writer.parents(), &[], move |next| {
+                writer.add_processor(&name, &writer.parents(), &[], move |next| {
                     let (select, view, join) = (select.clone(), view.clone(), join.clone());
                     let next = RecordForwarder::<K, R>::new(next);
                     record_operator(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
@@ -185,13 +185,20 @@ impl<K: Key, A: Value> KStream<K, A> {
             }
         });
         drop(graph);
-        KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), self.repartition_required)
+        KStream::new(
+            &self.graph,
+            operator,
+            name,
+            self.source_node_names.clone(),
+            self.keys.clone(),
+            self.repartition_required,
+        )
     }
 }
 
 struct StreamTableJoin<K, A: Value, B, R> {
     keys: SharedKeyCodec<K>,
-    view: Arc<dyn View<K, B>>,
+    view: Arc<dyn TableView<K, B>>,
     join: Joiner<A::NonNull, B, R>,
     is_left_join: bool,
     grace_buffer: Option<GraceBuffer>,
@@ -258,7 +265,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
         let buffered =
             BufferedChange { timestamp, topic, offset, headers, prior_value: None, old_value: None, new: Some(new) };
         let buffered = buffered.encode(context.partition, Timestamp(0));
-        context.log(waiting.changelog, &row, Some(&buffered), Timestamp::NONE, Headers::NONE);
+        context.write_changelog(waiting.changelog, &row, Some(&buffered), Timestamp::NONE, Headers::NONE);
         context.rows_mut(waiting.store).put(&row, Some(&[&buffered]));
     }
 
@@ -275,7 +282,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
             let (timestamp, headers) = (buffered.timestamp, &buffered.headers);
             let record = Record { key: Some(&key), value: &value, timestamp, headers };
             context.with_origin(&buffered, |context| self.join(context, record))?;
-            context.log(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
+            context.write_changelog(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
             context.rows_mut(waiting.store).put(&row, None);
         }
         Ok(())

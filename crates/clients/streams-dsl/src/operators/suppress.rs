@@ -13,14 +13,14 @@ use crate::buffered::BufferedChange;
 use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec};
 use crate::error::TaskError;
 use crate::operators::ktable::{KTable, UpstreamTable};
-use crate::output::{Envelope, Output};
+use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers};
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult};
 use crate::runtime::graph::{OperatorProperties, StoreKind, StoreSpec};
-use crate::runtime::state::{View, decode_error};
-use crate::store::Rows;
-use crate::window::{Windowed, millis};
+use crate::runtime::state::{TableView, decode_error};
+use crate::store::TransactionalStore;
+use crate::window::{Windowed, to_clamped_millis};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Suppressed {
     /// the latest change.
     #[must_use]
     pub fn until_time_limit(limit: Duration) -> Suppressed {
-        Suppressed { wait_ms: millis(limit), records_max: i64::MAX, bytes_max: i64::MAX }
+        Suppressed { wait_ms: to_clamped_millis(limit), records_max: i64::MAX, bytes_max: i64::MAX }
     }
 
     /// Emits the oldest changes early when more than `records` rows are buffered.
@@ -75,18 +75,18 @@ impl<K: Key, V: Datum> KTable<K, V> {
             Some(name) => format!("{name}-store"),
             None => graph.generate_name("KTABLE-SUPPRESS-STATE-STORE-"),
         };
-        let store = graph.store(&store, StoreKind::Suppressed);
+        let store = graph.register_store(&store, StoreKind::Suppressed);
         graph.stores[store].changelog_format = ChangelogFormat::SuppressionBuffer;
-        let buffer = Buffer { store, stream_time_clock: graph.clock() };
+        let buffer = SuppressionBuffer { store, stream_time_clock: graph.allocate_clock() };
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[self.operator], &name, traits, {
+        let operator = graph.add_operator(&[self.operator_index], &name, traits, {
             let (name, keys) = (name.clone(), self.keys.clone());
             move |writer| {
                 let parents = writer.parents();
                 if writer.is_versioned(&parents[0]) {
                     writer.set_invalid(format!("{name}: updates of a versioned table cannot be suppressed"));
                 }
-                writer.processor(&name, &parents, &[store], move |next| {
+                writer.add_processor(&name, &parents, &[store], move |next| {
                     let (keys, next) = (keys.clone(), ChangeForwarder::<K, V>::new(next));
                     AnyOperator::from_change_operator(Suppressor { buffer, limits, buffer_time, keys, next })
                 });
@@ -94,7 +94,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         });
         drop(graph);
         let table = Rc::new(SuppressedTable { upstream: self.table.clone(), buffer, keys: self.keys.clone() });
-        KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), table)
+        KTable::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), table)
     }
 }
 
@@ -105,7 +105,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
     #[must_use]
     pub fn suppress_until_window_closes(&self) -> KTable<Windowed<K>, V> {
         let mut graph = self.graph.borrow_mut();
-        let grace_ms = graph.grace_ms(self.operator);
+        let grace_ms = graph.grace_ms(self.operator_index);
         if grace_ms.is_none() {
             graph.set_invalid(format!(
                 "{}: cannot suppress until the window closes: there is no upstream window",
@@ -119,13 +119,13 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 }
 
 #[derive(Clone, Copy)]
-struct Buffer {
+struct SuppressionBuffer {
     store: usize,
     /// Index of the entry in `Context::clocks` that holds the highest timestamp of any change received.
     stream_time_clock: usize,
 }
 
-fn index(key: &[u8]) -> Vec<u8> {
+fn key_index_key(key: &[u8]) -> Vec<u8> {
     [&[0], key].concat()
 }
 
@@ -133,59 +133,63 @@ fn time_index_key(time: &[u8], key: &[u8]) -> Vec<u8> {
     [&[1], time, key].concat()
 }
 
-impl Buffer {
+impl SuppressionBuffer {
     fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
         let rows = context.rows(self.store);
-        let Some(time) = rows.get(&index(key)) else { return Ok(None) };
+        let Some(time) = rows.get(&key_index_key(key)) else { return Ok(None) };
         let buffered = rows.get(&time_index_key(&time, key)).expect("every indexed change exists");
         Ok(Some((time.to_vec(), BufferedChange::decode(&buffered).map_err(decode_error)?)))
     }
 
     fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, buffered: &BufferedChange) {
         let row = buffered.encode(context.partition, order);
-        put(context.rows_mut(self.store), key, &row);
+        put_buffered_change(context.rows_mut(self.store), key, &row);
     }
 }
 
-fn put(rows: &mut Rows, key: &[u8], change: &[u8]) {
+fn put_buffered_change(rows: &mut TransactionalStore, key: &[u8], change: &[u8]) {
     let order = change.last_chunk::<8>().expect("a change ends with its ordering timestamp");
-    rows.put(&index(key), Some(&[order]));
+    rows.put(&key_index_key(key), Some(&[order]));
     rows.put(&time_index_key(order, key), Some(&[change]));
 }
 
 const COUNTS_KEY: &[u8] = &[2];
 
 /// Returns the number of buffered changes and bytes.
-fn count_and_bytes(rows: &Rows) -> (i64, i64) {
+fn count_and_bytes(rows: &TransactionalStore) -> (i64, i64) {
     let counts = rows.get(COUNTS_KEY).map(|counts| {
         u128::from_be_bytes(counts[..].try_into().expect("the counts row should hold two 8-byte numbers"))
     });
     counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
 }
 
-fn count(rows: &mut Rows, changes: i64, bytes: i64) {
+fn adjust_buffer_counts(rows: &mut TransactionalStore, changes: i64, bytes: i64) {
     let (old_changes, old_bytes) = count_and_bytes(rows);
     rows.put(COUNTS_KEY, Some(&[&(old_changes + changes).to_be_bytes(), &(old_bytes + bytes).to_be_bytes()]));
 }
 
 /// Restores a change from the changelog.
-pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), DeserializationError> {
-    if let Some(time) = rows.get(&index(key)).map(std::borrow::Cow::into_owned) {
+pub(crate) fn restore_buffered_change(
+    rows: &mut TransactionalStore,
+    key: &[u8],
+    change: Option<&[u8]>,
+) -> Result<(), DeserializationError> {
+    if let Some(time) = rows.get(&key_index_key(key)).map(std::borrow::Cow::into_owned) {
         let row = time_index_key(&time, key);
         let buffered = BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
-        count(rows, -1, -size(key, &buffered));
+        adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
         rows.put(&row, None);
-        rows.put(&index(key), None);
+        rows.put(&key_index_key(key), None);
     }
     if let Some(change) = change {
-        count(rows, 1, size(key, &BufferedChange::decode(change)?));
-        put(rows, key, change);
+        adjust_buffer_counts(rows, 1, buffered_change_bytes(key, &BufferedChange::decode(change)?));
+        put_buffered_change(rows, key, change);
     }
     Ok(())
 }
 
 struct Suppressor<K, V> {
-    buffer: Buffer,
+    buffer: SuppressionBuffer,
     limits: Suppressed,
     buffer_time: Option<BufferTimeFn<K>>,
     keys: SharedKeyCodec<K>,
@@ -214,16 +218,20 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
         let (timestamp, headers) = (change.timestamp, change.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
         let buffered = BufferedChange { timestamp, topic, offset, headers, prior_value, old_value, new };
-        let before = waiting.map_or(0, |(_, buffered)| size(&key, &buffered));
+        let before = waiting.map_or(0, |(_, buffered)| buffered_change_bytes(&key, &buffered));
         let is_new = i64::from(before == 0);
-        count(context.rows_mut(self.buffer.store), is_new, size(&key, &buffered) - before);
+        adjust_buffer_counts(
+            context.rows_mut(self.buffer.store),
+            is_new,
+            buffered_change_bytes(&key, &buffered) - before,
+        );
         self.buffer.put(context, &key, Timestamp(order), &buffered);
         self.emit_due(context, now - self.limits.wait_ms)
     }
 }
 
 /// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
-fn size(key: &[u8], buffered: &BufferedChange) -> i64 {
+fn buffered_change_bytes(key: &[u8], buffered: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
     let headers: usize = buffered.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
     let old = if buffered.old_value == buffered.prior_value { 0 } else { length(&buffered.old_value) };
@@ -249,9 +257,9 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
             let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
             self.forward(context, key, &buffered)?;
             let rows = context.rows_mut(store);
-            count(rows, -1, -size(key, &buffered));
+            adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
             rows.put(&row, None);
-            rows.put(&index(key), None);
+            rows.put(&key_index_key(key), None);
         }
         Ok(())
     }
@@ -272,7 +280,12 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
 }
 
 /// Writes the current buffer entry of every key that changed since the last commit to the changelog.
-pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partition: PartitionId) {
+pub(crate) fn flush_buffer_to_changelog(
+    spec: &StoreSpec,
+    rows: &TransactionalStore,
+    output: &mut Output,
+    partition: PartitionId,
+) {
     if spec.kind != StoreKind::Suppressed {
         return;
     }
@@ -283,7 +296,7 @@ pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partitio
         let value = time.and_then(|time| rows.get(&time_index_key(time, key)));
         let headers = if value.is_some() { &version } else { Headers::NONE };
         let (topic, partition) = (spec.changelog, Some(partition));
-        let envelope = Envelope { topic, partition, timestamp: Timestamp::NONE, headers };
+        let envelope = RecordEnvelope { topic, partition, timestamp: Timestamp::NONE, headers };
         let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
         output.push(envelope, Some(key), value.map(|value| move |bytes: &mut Vec<u8>| bytes.extend_from_slice(&value)));
     }
@@ -292,13 +305,13 @@ pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partitio
 /// A view of a suppressed table as downstream operators see it, which excludes changes that are still buffered.
 struct SuppressedTable<K, V> {
     upstream: Rc<dyn UpstreamTable<K, V>>,
-    buffer: Buffer,
+    buffer: SuppressionBuffer,
     keys: SharedKeyCodec<K>,
 }
 
 struct SuppressedView<K, V> {
-    upstream: Arc<dyn View<K, V>>,
-    buffer: Buffer,
+    upstream: Arc<dyn TableView<K, V>>,
+    buffer: SuppressionBuffer,
     keys: SharedKeyCodec<K>,
 }
 
@@ -307,16 +320,16 @@ impl<K: 'static, V: Datum> UpstreamTable<K, V> for SuppressedTable<K, V> {
         self.upstream.enable_old_values(force)
     }
 
-    fn view(&self) -> Arc<dyn View<K, V>> {
+    fn view(&self) -> Arc<dyn TableView<K, V>> {
         Arc::new(SuppressedView { upstream: self.upstream.view(), buffer: self.buffer, keys: self.keys.clone() })
     }
 
-    fn stores(&self) -> Vec<usize> {
-        [vec![self.buffer.store], self.upstream.stores()].concat()
+    fn store_indexes(&self) -> Vec<usize> {
+        [vec![self.buffer.store], self.upstream.store_indexes()].concat()
     }
 }
 
-impl<K, V: Datum> View<K, V> for SuppressedView<K, V> {
+impl<K, V: Datum> TableView<K, V> for SuppressedView<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);

@@ -6,7 +6,7 @@ use crate::operators::ktable::{KTable, OptionalTableStore, UpstreamTable};
 use crate::record::Change;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
-use crate::runtime::state::{KeyValueState, View};
+use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -71,9 +71,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
         let explicit_name = self.explicit_name.as_deref();
-        let name = graph.name(explicit_name, "KTABLE-MERGE-");
-        let sources = &self.sources | &other.sources;
-        graph.copartitioned.push(sources.clone());
+        let name = graph.name_or_generate(explicit_name, "KTABLE-MERGE-");
+        let sources = &self.source_node_names | &other.source_node_names;
+        graph.copartition_groups.push(sources.clone());
         if kind != JoinKind::Inner {
             self.table.enable_old_values(true);
         }
@@ -90,10 +90,10 @@ impl<K: Key, A: Datum> KTable<K, A> {
             sends_old_values: Cell::default(),
         });
         let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add(&[self.operator, other.operator], &name, traits, {
+        let operator = graph.add_operator(&[self.operator_index, other.operator_index], &name, traits, {
             let (name, joined) = (name.clone(), joined.clone());
             let parents = [self.name.clone(), other.name.clone()];
-            move |writer| joined.write(writer, &name, names, parents)
+            move |writer| joined.write_nodes(writer, &name, names, parents)
         });
         KTable::new(&self.graph, operator, name, sources, self.keys.clone(), joined)
     }
@@ -108,9 +108,9 @@ struct JoinedTable<K, A, B, R> {
 }
 
 impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
-    fn write(
+    fn write_nodes(
         &self,
-        writer: &mut crate::runtime::graph::Writer<'_>,
+        writer: &mut crate::runtime::graph::NodeWriter<'_>,
         name: &str,
         names: [String; 2],
         parents: [String; 2],
@@ -121,32 +121,32 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
         let is_versioned = parents.each_ref().map(|parent| writer.is_versioned(parent));
         let [left, right] = parents;
         let join = join_rows.clone();
-        writer.processor(this, &[left], &self.right.stores(), move |next| {
+        writer.add_processor(this, &[left], &self.right.store_indexes(), move |next| {
             AnyOperator::from_change_operator(JoinSide {
-                other: right_view.clone(),
+                other_table_view: right_view.clone(),
                 join: join.clone(),
                 requires_other_row: kind == JoinKind::Inner,
                 emits_unmatched_other: kind == JoinKind::Outer,
                 skip_out_of_order: is_versioned[0],
-                sends_old_values: sends_old_values,
+                sends_old_values,
                 next: ChangeForwarder::new(next),
             })
         });
         let join: Joiner<B, A, R> = Arc::new(move |b, a| join_rows(a, b));
-        writer.processor(other, &[right], &self.left.stores(), move |next| {
+        writer.add_processor(other, &[right], &self.left.store_indexes(), move |next| {
             AnyOperator::from_change_operator(JoinSide {
-                other: left_view.clone(),
+                other_table_view: left_view.clone(),
                 join: join.clone(),
                 requires_other_row: kind != JoinKind::Outer,
                 emits_unmatched_other: kind != JoinKind::Inner,
                 skip_out_of_order: is_versioned[1],
-                sends_old_values: sends_old_values,
+                sends_old_values,
                 next: ChangeForwarder::new(next),
             })
         });
         let keeper = OptionalTableStore { rows: self.rows.borrow().clone(), sends_old_values };
         let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
-        writer.processor(name, &names, &stores, move |next| {
+        writer.add_processor(name, &names, &stores, move |next| {
             let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
             change_operator(move |context, change: Change<'_, K, R>| keeper.store_and_forward(context, change, &next))
         });
@@ -161,17 +161,17 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K
         true
     }
 
-    fn view(&self) -> Arc<dyn View<K, R>> {
+    fn view(&self) -> Arc<dyn TableView<K, R>> {
         match &*self.rows.borrow() {
             Some(rows) => Arc::new(rows.clone()),
             None => Arc::new(self.view.clone()),
         }
     }
 
-    fn stores(&self) -> Vec<usize> {
+    fn store_indexes(&self) -> Vec<usize> {
         match &*self.rows.borrow() {
             Some(rows) => vec![rows.store],
-            None => [self.left.stores(), self.right.stores()].concat(),
+            None => [self.left.store_indexes(), self.right.store_indexes()].concat(),
         }
     }
 
@@ -183,7 +183,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K
 
 /// One side of the join, which processes the changes of one table.
 struct JoinSide<K, M, O, R> {
-    other: Arc<dyn View<K, O>>,
+    other_table_view: Arc<dyn TableView<K, O>>,
     join: Joiner<M, O, R>,
     /// Whether a result requires a row in the other table.
     requires_other_row: bool,
@@ -201,7 +201,7 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
             context.drop_record();
             return Ok(());
         }
-        let row = self.other.get(context, change.key)?;
+        let row = self.other_table_view.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
         // Skip the change only if it cannot involve a join result. As in Kafka Streams, deleting a result that was
         // already deleted still emits another tombstone.
@@ -218,8 +218,8 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
 
 /// A view that computes joined rows on lookup.
 struct JoinedView<K, A, B, R> {
-    left: Arc<dyn View<K, A>>,
-    right: Arc<dyn View<K, B>>,
+    left: Arc<dyn TableView<K, A>>,
+    right: Arc<dyn TableView<K, B>>,
     kind: JoinKind,
     join: Joiner<A, B, R>,
 }
@@ -231,7 +231,7 @@ impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
     }
 }
 
-impl<K, A, B, R> View<K, R> for JoinedView<K, A, B, R> {
+impl<K, A, B, R> TableView<K, R> for JoinedView<K, A, B, R> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let (left, right) = (self.left.get(context, key)?, self.right.get(context, key)?);
         let has_result = match self.kind {

@@ -4,8 +4,8 @@ use crate::datum::{Datum, Key, Value};
 use crate::operators::ktable::UpstreamTable;
 use crate::record::{Change, Record};
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordOperator};
-use crate::runtime::graph::Writer;
-use crate::runtime::state::{KeyValueState, VersionedState, View};
+use crate::runtime::graph::NodeWriter;
+use crate::runtime::state::{KeyValueState, TableView, VersionedState};
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -40,19 +40,24 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         matches!(self.table_store, SourceTableStore::Versions(_))
     }
 
-    fn store(&self) -> usize {
+    fn store_index(&self) -> usize {
         match &self.table_store {
             SourceTableStore::Rows(rows) => rows.store,
-            SourceTableStore::Versions(rows) => rows.store(),
+            SourceTableStore::Versions(rows) => rows.store_index(),
         }
     }
 
     /// Adds to the topology the node that turns events with value type `E` into table rows.
-    pub(crate) fn write<E: Value<NonNull = V>>(&self, writer: &mut Writer<'_>, name: &str, parents: &[String]) {
+    pub(crate) fn write_node<E: Value<NonNull = V>>(
+        &self,
+        writer: &mut NodeWriter<'_>,
+        name: &str,
+        parents: &[String],
+    ) {
         let (table_store, sends_old_values) =
             (self.is_stored.get().then(|| self.table_store.clone()), self.sends_old_values.get());
-        let stores: Vec<usize> = self.is_stored.get().then(|| self.store()).into_iter().collect();
-        writer.processor(name, parents, &stores, move |next| {
+        let stores: Vec<usize> = self.is_stored.get().then(|| self.store_index()).into_iter().collect();
+        writer.add_processor(name, parents, &stores, move |next| {
             AnyOperator::from_record_operator::<K, E>(TableSourceOperator {
                 table_store: table_store.clone(),
                 sends_old_values,
@@ -72,7 +77,7 @@ impl<K: Key, V: Datum> UpstreamTable<K, V> for SourceTable<K, V> {
         can
     }
 
-    fn view(&self) -> Arc<dyn View<K, V>> {
+    fn view(&self) -> Arc<dyn TableView<K, V>> {
         self.is_stored.set(true);
         match &self.table_store {
             SourceTableStore::Rows(rows) => Arc::new(rows.clone()),
@@ -80,8 +85,8 @@ impl<K: Key, V: Datum> UpstreamTable<K, V> for SourceTable<K, V> {
         }
     }
 
-    fn stores(&self) -> Vec<usize> {
-        vec![self.store()]
+    fn store_indexes(&self) -> Vec<usize> {
+        vec![self.store_index()]
     }
 }
 
@@ -101,8 +106,8 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
         let (old, is_latest) = match &self.table_store {
             None => (None, true),
             Some(SourceTableStore::Rows(rows)) => {
-                let row = rows.key(key);
-                let old = if self.sends_old_values { rows.row(context, &row)? } else { None };
+                let row = rows.encode_key(key);
+                let old = if self.sends_old_values { rows.read_row(context, &row)? } else { None };
                 // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp,
                 // as in Kafka Streams.
                 rows.set(context, &row, new, timestamp);

@@ -9,14 +9,14 @@ use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
 use crate::operators::ktable::KTable;
-use crate::operators::windowed::session::{SessionMerger, Sessions, session_merger};
+use crate::operators::windowed::session::{SessionMerger, SessionWindowAggregate, session_merger};
 use crate::operators::windowed::sliding::SlidingWindowAggregate;
 use crate::operators::windowed::time_window::TimeWindowAggregate;
 use crate::record::{Change, Headers, Record};
 use crate::runtime::changelog_format::WindowChangelogFormat;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult};
 use crate::runtime::graph::{Graph, OperatorProperties};
-use crate::runtime::state::{Segments, View, decode_timestamped, split_row_key};
+use crate::runtime::state::{SegmentedStore, TableView, decode_timestamped, split_row_key};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
 };
@@ -59,7 +59,7 @@ pub struct TimeWindowedKStream<K, V> {
 pub struct SessionWindowedKStream<K, V> {
     group: KGroupedStream<K, V>,
     windows: SessionWindows,
-    emit: EmitStrategy,
+    emit_strategy: EmitStrategy,
 }
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
@@ -76,7 +76,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Groups the events into sessions separated by an inactivity gap.
     #[must_use]
     pub fn windowed_by_session(&self, windows: SessionWindows) -> SessionWindowedKStream<K, V> {
-        SessionWindowedKStream { group: self.clone(), windows, emit: EmitStrategy::OnWindowUpdate }
+        SessionWindowedKStream { group: self.clone(), windows, emit_strategy: EmitStrategy::OnWindowUpdate }
     }
 }
 
@@ -93,7 +93,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         let (store, mut graph) = (store.into(), self.group.stream.graph.borrow_mut());
         let name = match self.windows {
             Windows::Time(_) => store.count_store_name(&mut graph, "KSTREAM-AGGREGATE-"),
-            Windows::Sliding(_) => store.name(&mut graph, "KSTREAM-AGGREGATE-"),
+            Windows::Sliding(_) => store.name_or_generate(&mut graph, "KSTREAM-AGGREGATE-"),
         };
         drop(graph);
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
@@ -106,7 +106,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, V::NonNull> {
-        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
@@ -118,7 +118,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
@@ -128,15 +128,15 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: &str,
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
-        self.group.aggregate_windows(prefix, store, (Windowing::Fixed(self.windows), self.emit_strategy), fold)
+        self.group.aggregate_windows(prefix, store, (WindowDefinition::Fixed(self.windows), self.emit_strategy), fold)
     }
 }
 
 impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     /// Sets when results are emitted.
     #[must_use]
-    pub fn emit_strategy(self, emit: EmitStrategy) -> SessionWindowedKStream<K, V> {
-        SessionWindowedKStream { emit, ..self }
+    pub fn emit_strategy(self, emit_strategy: EmitStrategy) -> SessionWindowedKStream<K, V> {
+        SessionWindowedKStream { emit_strategy, ..self }
     }
 
     /// Counts the events of each key and session, including null values.
@@ -154,7 +154,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, V::NonNull> {
-        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         let reduce = Arc::new(reduce);
         let fold = AggregateFunctions::reduce({
             let reduce = reduce.clone();
@@ -177,7 +177,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         join: impl Fn(&K, A, A) -> S + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         let fold = AggregateFunctions::aggregate(start, add);
         let merge = session_merger(fold.start.clone(), join);
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold, merge)
@@ -190,7 +190,12 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         fold: AggregateFunctions<K, V, A>,
         merge: SessionMerger<K, A>,
     ) -> KTable<Windowed<K>, A> {
-        self.group.aggregate_windows(prefix, store, (Windowing::Sessions(self.windows, merge), self.emit), fold)
+        self.group.aggregate_windows(
+            prefix,
+            store,
+            (WindowDefinition::Sessions(self.windows, merge), self.emit_strategy),
+            fold,
+        )
     }
 }
 
@@ -199,11 +204,11 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         &self,
         prefix: &str,
         store: &str,
-        windowing: (Windowing<K, A>, EmitStrategy),
+        windowing: (WindowDefinition<K, A>, EmitStrategy),
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.stream.graph.borrow_mut();
-        let name = graph.name(self.explicit_name(), prefix);
+        let name = graph.name_or_generate(self.explicit_name(), prefix);
         let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), windowing);
         let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let operator = table.add_aggregation(&mut graph, above, &name, fold);
@@ -212,27 +217,27 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 }
 
 /// The window definition.
-pub(crate) enum Windowing<K, A> {
+pub(crate) enum WindowDefinition<K, A> {
     Fixed(Windows),
     Sessions(SessionWindows, SessionMerger<K, A>),
 }
 
-impl<K, A> Clone for Windowing<K, A> {
+impl<K, A> Clone for WindowDefinition<K, A> {
     fn clone(&self) -> Self {
         match self {
-            Windowing::Fixed(windows) => Windowing::Fixed(*windows),
-            Windowing::Sessions(windows, merge) => Windowing::Sessions(*windows, merge.clone()),
+            WindowDefinition::Fixed(windows) => WindowDefinition::Fixed(*windows),
+            WindowDefinition::Sessions(windows, merge) => WindowDefinition::Sessions(*windows, merge.clone()),
         }
     }
 }
 
 /// A table of aggregates by key and window, fed by one or more streams.
 pub(crate) struct WindowTable<K, A> {
-    windowing: Windowing<K, A>,
+    windowing: WindowDefinition<K, A>,
     emit: EmitStrategy,
     grace_ms: i64,
     keys: SharedKeyCodec<K>,
-    rows: Segments,
+    rows: SegmentedStore,
     table: Rc<AggregatedTable<Windowed<K>, A>>,
 }
 
@@ -241,20 +246,24 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         graph: &mut Graph,
         store: &str,
         keys: SharedKeyCodec<K>,
-        (windowing, emit): (Windowing<K, A>, EmitStrategy),
+        (windowing, emit): (WindowDefinition<K, A>, EmitStrategy),
     ) -> WindowTable<K, A> {
         let (retention_ms, grace_ms) = match windowing {
-            Windowing::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => (size_ms + grace_ms, grace_ms),
-            Windowing::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
+            WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => {
+                (size_ms + grace_ms, grace_ms)
+            }
+            WindowDefinition::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
                 (2 * difference_ms + grace_ms, grace_ms)
             }
-            Windowing::Sessions(SessionWindows { gap_ms, grace_ms }, _) => (gap_ms + grace_ms, gap_ms + grace_ms),
+            WindowDefinition::Sessions(SessionWindows { gap_ms, grace_ms }, _) => {
+                (gap_ms + grace_ms, gap_ms + grace_ms)
+            }
         };
         let (has_sessions, form) = match windowing {
-            Windowing::Fixed(_) => (false, WindowChangelogFormat::Windows),
-            Windowing::Sessions(..) => (true, WindowChangelogFormat::Sessions),
+            WindowDefinition::Fixed(_) => (false, WindowChangelogFormat::Windows),
+            WindowDefinition::Sessions(..) => (true, WindowChangelogFormat::Sessions),
         };
-        let rows = Segments::new(graph, store, retention_ms, form);
+        let rows = SegmentedStore::new(graph, store, retention_ms, form);
         let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
         let table = Rc::new(AggregatedTable::new(view, rows.store));
         WindowTable { windowing, emit, grace_ms, keys, rows, table }
@@ -273,11 +282,11 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
             grace_ms: Some(self.grace_ms),
             ..OperatorProperties::default()
         };
-        let (stream_time_clock, emitted_clock) = (graph.clock(), graph.clock());
+        let (stream_time_clock, emitted_until_clock_index) = (graph.allocate_clock(), graph.allocate_clock());
         let WindowTable { windowing, emit, keys, rows, table, .. } = self;
         let (windowing, emit, keys, rows, table) = (windowing.clone(), *emit, keys.clone(), *rows, table.clone());
         let node = name.to_owned();
-        graph.add(&[above], name, traits, move |writer| {
+        graph.add_operator(&[above], name, traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
             let parts = WindowAggregateParts {
                 rows,
@@ -285,20 +294,20 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                 functions,
                 emit,
                 stream_time_clock,
-                emitted_clock,
+                emitted_until_clock_index,
                 sends_old_values,
             };
-            writer.processor(&node, &writer.parents(), &[rows.store], move |next| {
+            writer.add_processor(&node, &writer.parents(), &[rows.store], move |next| {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match windowing.clone() {
-                    Windowing::Fixed(Windows::Time(windows)) => {
+                    WindowDefinition::Fixed(Windows::Time(windows)) => {
                         AnyOperator::from_record_operator(TimeWindowAggregate { windows, parts, next })
                     }
-                    Windowing::Fixed(Windows::Sliding(windows)) => {
+                    WindowDefinition::Fixed(Windows::Sliding(windows)) => {
                         AnyOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
                     }
-                    Windowing::Sessions(windows, merger) => {
-                        AnyOperator::from_record_operator(Sessions { windows, merger, parts, next })
+                    WindowDefinition::Sessions(windows, merger) => {
+                        AnyOperator::from_record_operator(SessionWindowAggregate { windows, merger, parts, next })
                     }
                 }
             });
@@ -315,9 +324,9 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
     ) -> KTable<Windowed<K>, A> {
         let keys = self.keys.clone();
         let keys = match self.windowing {
-            Windowing::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
-            Windowing::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
-            Windowing::Sessions(..) => session_keys(keys),
+            WindowDefinition::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
+            WindowDefinition::Sessions(..) => session_keys(keys),
         };
         KTable::new(graph, operator, name, sources, keys, self.table.clone())
     }
@@ -325,7 +334,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
 
 /// The parts of an aggregation that all kinds of windows have in common.
 pub(crate) struct WindowAggregateParts<K, V, A> {
-    pub(crate) rows: Segments,
+    pub(crate) rows: SegmentedStore,
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
@@ -333,20 +342,21 @@ pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) stream_time_clock: usize,
     /// Index of the entry in `Context::clocks` that holds the time up to which closed windows have been emitted. Used
     /// only if results are emitted when a window closes.
-    pub(crate) emitted_clock: usize,
+    pub(crate) emitted_until_clock_index: usize,
     pub(crate) sends_old_values: bool,
 }
 
 impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
     fn clone(&self) -> Self {
-        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_clock, sends_old_values, .. } = *self;
+        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_until_clock_index, sends_old_values, .. } =
+            *self;
         WindowAggregateParts {
             rows,
             keys: self.keys.clone(),
             functions: self.functions.clone(),
             emit,
             stream_time_clock,
-            emitted_clock,
+            emitted_until_clock_index,
             sends_old_values,
         }
     }
@@ -365,7 +375,7 @@ pub(crate) struct WindowUpdate<A> {
 }
 
 impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
-    pub(crate) fn key(&self, key: &K) -> Vec<u8> {
+    pub(crate) fn encode_key(&self, key: &K) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);
         bytes
@@ -373,7 +383,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
 
     /// Adds an event to a window's aggregate. Emits the new aggregate immediately, unless the emit strategy is
     /// `OnWindowClose`.
-    pub(crate) fn update(
+    pub(crate) fn update_window(
         &self,
         context: &mut Context<'_>,
         record: Record<'_, K, V>,
@@ -430,7 +440,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         if self.emit == EmitStrategy::OnWindowClose {
             return Ok(());
         }
-        next.emit(context, self.rows.store, || self.rows.row(key, time, rest), logged_at, change)
+        next.emit(context, self.rows.store, || self.rows.row_key(key, time, rest), logged_at, change)
     }
 
     /// Emits the final results of the closed windows that start between `first` and `last`.
@@ -460,14 +470,14 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
 
 /// The rows of a window table, read by key and window.
 struct WindowView<K, A> {
-    rows: Segments,
+    rows: SegmentedStore,
     keys: SharedKeyCodec<K>,
     /// Whether the rows are sessions, which are indexed by end time and store no separate timestamp.
     has_sessions: bool,
     values: PhantomData<fn() -> A>,
 }
 
-impl<K, A: Datum> View<Windowed<K>, A> for WindowView<K, A> {
+impl<K, A: Datum> TableView<Windowed<K>, A> for WindowView<K, A> {
     fn get(&self, context: &Context<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, TaskError> {
         let mut key = Vec::new();
         self.keys.encode(&windowed.key, &mut key);

@@ -14,7 +14,7 @@ use types::Timestamp;
 
 /// Row changes waiting to be flushed.
 #[derive(Default)]
-pub(crate) struct Cache {
+pub(crate) struct RecordCache {
     stores: BTreeMap<usize, StoreCache>,
     /// Sequence counter, used to emit changes in arrival order.
     sequence: u64,
@@ -80,7 +80,7 @@ impl<K: Key, V: Datum> AnyCachedChange for CachedChange<K, V> {
     }
 }
 
-impl Cache {
+impl RecordCache {
     pub(crate) fn len(&self) -> usize {
         self.stores.values().map(|store| store.pending.len()).sum()
     }
@@ -102,7 +102,7 @@ impl Cache {
 
 /// Flushes all cached changes, including further changes that the flush causes downstream. Stores are flushed one at a
 /// time, each in the order in which its changes arrived.
-pub(crate) fn flush_all(context: &mut Context<'_>) -> ProcessResult {
+pub(crate) fn flush_cached_changes(context: &mut Context<'_>) -> ProcessResult {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
         let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.pending).collect();
         changes.sort_by_key(|(_, waiting)| waiting.sequence);
@@ -112,7 +112,7 @@ pub(crate) fn flush_all(context: &mut Context<'_>) -> ProcessResult {
             let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
             let spec = &context.store_specs[store];
             let (key, value) = to_changelog_record(spec, row, stored.as_deref());
-            context.log(spec.changelog, &key, value, change.changelog_timestamp(), Headers::NONE);
+            context.write_changelog(spec.changelog, &key, value, change.changelog_timestamp(), Headers::NONE);
             change.emit(context)?;
         }
     }

@@ -1,7 +1,7 @@
 //! How the entries of a store are laid out in its changelog.
 
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{Segments, split_row_key};
+use crate::runtime::state::{SegmentedStore, split_row_key};
 
 /// How a store's rows are derived from its changelog records.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ pub(crate) enum ChangelogFormat {
     Versions {
         observed_time_clock: usize,
     },
-    Segments(Segments, WindowChangelogFormat),
+    Segments(SegmentedStore, WindowChangelogFormat),
     /// The rows are a suppression buffer.
     SuppressionBuffer,
 }

@@ -5,12 +5,12 @@
 
 use crate::buffered::BufferedChange;
 use crate::error::TaskError;
-use crate::output::{Envelope, Output};
+use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers, Record};
-use crate::runtime::cache::Cache;
+use crate::runtime::cache::RecordCache;
 use crate::runtime::graph::StoreSpec;
-use crate::store::Rows;
-use crate::window::millis;
+use crate::store::TransactionalStore;
+use crate::window::to_clamped_millis;
 use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -21,17 +21,17 @@ pub(crate) type ProcessResult = Result<(), TaskError>;
 
 /// A task's state, borrowed while it processes a record.
 pub(crate) struct Context<'t> {
-    pub(crate) slots: &'t mut [Option<AnyOperator>],
+    pub(crate) operator_slots: &'t mut [Option<AnyOperator>],
     /// Stores by index. Only those of this subtopology are present.
-    pub(crate) stores: &'t mut [Option<Rows>],
+    pub(crate) stores: &'t mut [Option<TransactionalStore>],
     /// The stores of global tables, which all tasks share.
-    pub(crate) global_stores: &'t [Option<Rows>],
+    pub(crate) global_stores: &'t [Option<TransactionalStore>],
     /// Timestamps that operators track. They are kept here rather than in the operators so that an abort can roll them
     /// back.
     pub(crate) clocks: &'t mut [i64],
     pub(crate) output: &'t mut Output,
     /// The record cache, if enabled.
-    pub(crate) cache: Option<&'t mut Cache>,
+    pub(crate) cache: Option<&'t mut RecordCache>,
     pub(crate) store_specs: &'t [StoreSpec],
     pub(crate) dropped_records: &'t mut u64,
     pub(crate) partition: PartitionId,
@@ -50,16 +50,16 @@ pub(crate) struct RecordOrigin {
 }
 
 impl Context<'_> {
-    pub(crate) fn rows(&self, store: usize) -> &Rows {
+    pub(crate) fn rows(&self, store: usize) -> &TransactionalStore {
         self.stores[store].as_ref().expect("a task has the stores that its operators are connected to")
     }
 
-    pub(crate) fn rows_mut(&mut self, store: usize) -> &mut Rows {
+    pub(crate) fn rows_mut(&mut self, store: usize) -> &mut TransactionalStore {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
     /// Sets or deletes a row. The caller must then emit the change with [`ChangeForwarder::emit`].
-    pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
+    pub(crate) fn set_row(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
             cache.track_row(store, row, || rows.get(row).is_some());
@@ -99,12 +99,17 @@ impl Context<'_> {
 
     /// Returns the destination, timestamp and headers for a changelog record. The destination is this task's partition
     /// of the changelog topic.
-    pub(crate) fn change<'a>(&self, topic: usize, timestamp: Timestamp, headers: &'a Headers) -> Envelope<'a> {
-        Envelope { topic, partition: Some(self.partition), timestamp, headers }
+    pub(crate) fn changelog_envelope<'a>(
+        &self,
+        topic: usize,
+        timestamp: Timestamp,
+        headers: &'a Headers,
+    ) -> RecordEnvelope<'a> {
+        RecordEnvelope { topic, partition: Some(self.partition), timestamp, headers }
     }
 
     /// Writes a change of a store to its changelog.
-    pub(crate) fn log(
+    pub(crate) fn write_changelog(
         &mut self,
         topic: usize,
         key: &[u8],
@@ -112,7 +117,7 @@ impl Context<'_> {
         timestamp: Timestamp,
         headers: &Headers,
     ) {
-        let envelope = self.change(topic, timestamp, headers);
+        let envelope = self.changelog_envelope(topic, timestamp, headers);
         let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
         self.output.push(envelope, Some(key), value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)));
     }
@@ -139,7 +144,7 @@ pub(crate) struct AnyOperator {
     punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> ProcessResult,
 }
 
-type Events<K, V> = Box<dyn RecordOperator<K, V>>;
+type BoxedRecordOperator<K, V> = Box<dyn RecordOperator<K, V>>;
 type BoxedChangeOperator<K, V> = Box<dyn ChangeOperator<K, V>>;
 
 const EXPECT_MATCHING_TYPES: &str = "the DSL ensures that an operator's output type matches its children's input type";
@@ -149,9 +154,12 @@ impl AnyOperator {
     pub(crate) fn from_record_operator<K: 'static, V: 'static>(
         operator: impl RecordOperator<K, V> + 'static,
     ) -> AnyOperator {
-        let typed: Events<K, V> = Box::new(operator);
+        let typed: BoxedRecordOperator<K, V> = Box::new(operator);
         let punctuate = |operator: &mut dyn Any, context: &mut Context<'_>, punctuation| {
-            operator.downcast_mut::<Events<K, V>>().expect(EXPECT_MATCHING_TYPES).punctuate(context, punctuation)
+            operator
+                .downcast_mut::<BoxedRecordOperator<K, V>>()
+                .expect(EXPECT_MATCHING_TYPES)
+                .punctuate(context, punctuation)
         };
         AnyOperator { operator: Box::new(typed), punctuate }
     }
@@ -172,9 +180,9 @@ impl Context<'_> {
         slot: usize,
         work: impl FnOnce(&mut AnyOperator, &mut Self) -> ProcessResult,
     ) -> ProcessResult {
-        let mut op = self.slots[slot].take().expect(EXPECT_ACYCLIC);
+        let mut op = self.operator_slots[slot].take().expect(EXPECT_ACYCLIC);
         let outcome = work(&mut op, self);
-        self.slots[slot] = Some(op);
+        self.operator_slots[slot] = Some(op);
         outcome
     }
 
@@ -185,45 +193,48 @@ impl Context<'_> {
 
 /// The downstream operators of an operator that emits events.
 pub(crate) struct RecordForwarder<K, V> {
-    slots: Box<[usize]>,
+    child_slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
 }
 
 impl<K: 'static, V: 'static> RecordForwarder<K, V> {
     pub(crate) fn new(slots: &[usize]) -> RecordForwarder<K, V> {
-        RecordForwarder { slots: slots.into(), types: PhantomData }
+        RecordForwarder { child_slots: slots.into(), types: PhantomData }
     }
 
     pub(crate) fn forward(&self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
-        (0..self.slots.len()).try_for_each(|child| self.forward_to(child, context, record))
+        (0..self.child_slots.len()).try_for_each(|child| self.forward_to_child(child, context, record))
     }
 
     /// Forwards the record to one downstream operator.
-    pub(crate) fn forward_to(
+    pub(crate) fn forward_to_child(
         &self,
         child: usize,
         context: &mut Context<'_>,
         record: Record<'_, K, V>,
     ) -> ProcessResult {
-        context.with_operator(self.slots[child], |slot, context| {
-            slot.operator.downcast_mut::<Events<K, V>>().expect(EXPECT_MATCHING_TYPES).process(context, record)
+        context.with_operator(self.child_slots[child], |slot, context| {
+            slot.operator
+                .downcast_mut::<BoxedRecordOperator<K, V>>()
+                .expect(EXPECT_MATCHING_TYPES)
+                .process(context, record)
         })
     }
 }
 
 /// The downstream operators of an operator that emits table changes.
 pub(crate) struct ChangeForwarder<K, V> {
-    slots: Box<[usize]>,
+    child_slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
 }
 
 impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
     pub(crate) fn new(slots: &[usize]) -> ChangeForwarder<K, V> {
-        ChangeForwarder { slots: slots.into(), types: PhantomData }
+        ChangeForwarder { child_slots: slots.into(), types: PhantomData }
     }
 
     pub(crate) fn forward(&self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
-        self.slots.iter().try_for_each(|&slot| {
+        self.child_slots.iter().try_for_each(|&slot| {
             context.with_operator(slot, |slot, context| {
                 slot.operator
                     .downcast_mut::<BoxedChangeOperator<K, V>>()
@@ -290,7 +301,7 @@ impl Schedule {
     /// Creates a schedule that fires every `interval`. Several missed intervals result in a single call.
     #[must_use]
     pub fn every(interval: Duration, time_type: PunctuationType) -> Schedule {
-        Schedule { time_type, interval_ms: millis(interval).max(1) }
+        Schedule { time_type, interval_ms: to_clamped_millis(interval).max(1) }
     }
 }
 

@@ -23,12 +23,12 @@ pub(crate) struct Operator {
     pub(crate) name: String,
     parents: Vec<usize>,
     children: Vec<usize>,
-    priority: usize,
+    build_priority: usize,
     pub(crate) properties: OperatorProperties,
-    write: Option<Write>,
+    write: Option<WriteNodesFn>,
 }
 
-type Write = Box<dyn FnOnce(&mut Writer<'_>)>;
+type WriteNodesFn = Box<dyn FnOnce(&mut NodeWriter<'_>)>;
 
 /// Properties of an operator that other operators depend on.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +82,7 @@ pub(crate) struct Topic {
 
 pub(crate) struct Graph {
     next_name_index: usize,
-    next_priority: usize,
+    next_build_priority: usize,
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Topic>,
@@ -90,18 +90,18 @@ pub(crate) struct Graph {
     /// `topics`, which represents all matching topics.
     pub(crate) patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
-    pub(crate) extractors: BTreeMap<String, TimestampExtractor>,
+    pub(crate) timestamp_extractors: BTreeMap<String, TimestampExtractor>,
     /// The number of clocks: per-task values, mostly timestamps, that operators track outside their stores.
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
-    pub(crate) copartitioned: Vec<BTreeSet<String>>,
+    pub(crate) copartition_groups: Vec<BTreeSet<String>>,
     /// The first error found while building the topology. Later errors are discarded because they are often
     /// consequences of the first.
     invalid: Option<Invalid>,
 }
 
 /// The root operator, which is the parent of all sources.
-pub(crate) const ROOT: usize = 0;
+pub(crate) const ROOT_OPERATOR_INDEX: usize = 0;
 
 impl Graph {
     pub(crate) fn new() -> Graph {
@@ -109,20 +109,20 @@ impl Graph {
             name: "root".to_owned(),
             parents: Vec::new(),
             children: Vec::new(),
-            priority: 0,
+            build_priority: 0,
             properties: OperatorProperties::default(),
             write: None,
         };
         Graph {
             next_name_index: 0,
-            next_priority: 0,
+            next_build_priority: 0,
             operators: vec![root],
             stores: Vec::new(),
             topics: Vec::new(),
             patterns: BTreeMap::new(),
-            extractors: BTreeMap::new(),
+            timestamp_extractors: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
-            copartitioned: Vec::new(),
+            copartition_groups: Vec::new(),
             invalid: None,
         }
     }
@@ -139,7 +139,7 @@ impl Graph {
 
     /// Returns `explicit_name` if it is set, and otherwise generates a name from `prefix`. The name counter advances in
     /// both cases.
-    pub(crate) fn name(&mut self, explicit_name: Option<&str>, prefix: &str) -> String {
+    pub(crate) fn name_or_generate(&mut self, explicit_name: Option<&str>, prefix: &str) -> String {
         self.name_with_suffix(explicit_name, "", prefix)
     }
 
@@ -150,7 +150,7 @@ impl Graph {
         explicit_name.map_or(numbered, |name| format!("{name}{suffix}"))
     }
 
-    pub(crate) fn topic(&mut self, name: &str, internal: bool) -> usize {
+    pub(crate) fn register_topic(&mut self, name: &str, internal: bool) -> usize {
         let topic = Topic { name: name.to_owned(), internal };
         self.topics.iter().position(|known| *known == topic).unwrap_or_else(|| {
             self.topics.push(topic);
@@ -158,8 +158,8 @@ impl Graph {
         })
     }
 
-    pub(crate) fn store(&mut self, name: &str, kind: StoreKind) -> usize {
-        let changelog = self.topic(&format!("{name}-changelog"), true);
+    pub(crate) fn register_store(&mut self, name: &str, kind: StoreKind) -> usize {
+        let changelog = self.register_topic(&format!("{name}-changelog"), true);
         self.stores.push(StoreSpec {
             name: name.to_owned(),
             kind,
@@ -169,25 +169,25 @@ impl Graph {
         self.stores.len() - 1
     }
 
-    pub(crate) fn clock(&mut self) -> usize {
+    pub(crate) fn allocate_clock(&mut self) -> usize {
         self.clock_count += 1;
         self.clock_count - 1
     }
 
     /// Adds an operator downstream of `parents`. `write` creates its nodes in the second pass.
-    pub(crate) fn add(
+    pub(crate) fn add_operator(
         &mut self,
         parents: &[usize],
         name: &str,
         properties: OperatorProperties,
-        write: impl FnOnce(&mut Writer<'_>) + 'static,
+        write: impl FnOnce(&mut NodeWriter<'_>) + 'static,
     ) -> usize {
         let id = self.operators.len();
         self.operators.push(Operator {
             name: name.to_owned(),
             parents: Vec::new(),
             children: Vec::new(),
-            priority: 0,
+            build_priority: 0,
             properties,
             write: Some(Box::new(write)),
         });
@@ -201,8 +201,8 @@ impl Graph {
     /// operators are built.
     pub(crate) fn add_parent(&mut self, parent: usize, child: usize) {
         self.add_child(parent, child);
-        self.operators[child].priority = self.next_priority;
-        self.next_priority += 1;
+        self.operators[child].build_priority = self.next_build_priority;
+        self.next_build_priority += 1;
     }
 
     fn add_child(&mut self, parent: usize, child: usize) {
@@ -216,13 +216,13 @@ impl Graph {
     /// all duplicates.
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
-        for source in self.operators[ROOT].children.clone() {
+        for source in self.operators[ROOT_OPERATOR_INDEX].children.clone() {
             let Some(topic) = self.operators[source].properties.source_topic.clone() else { continue };
             let main = *first.entry(topic).or_insert(source);
             if main == source {
                 continue;
             }
-            self.operators[ROOT].children.retain(|&child| child != source);
+            self.operators[ROOT_OPERATOR_INDEX].children.retain(|&child| child != source);
             for child in std::mem::take(&mut self.operators[source].children) {
                 self.operators[child].parents.retain(|&parent| parent != source);
                 self.add_child(main, child);
@@ -249,7 +249,7 @@ impl Graph {
     fn is_versioned(&self, id: usize) -> bool {
         let operator = &self.operators[id];
         operator.properties.is_versioned.unwrap_or_else(|| {
-            id != ROOT
+            id != ROOT_OPERATOR_INDEX
                 && !operator.parents.is_empty()
                 && operator.parents.iter().all(|&parent| self.is_versioned(parent))
         })
@@ -267,25 +267,34 @@ impl Graph {
 
     /// Converts the logical operators into runtime nodes, which is the second pass of building a topology. Operators
     /// are converted in the order of the DSL calls, except that each comes after all its parents.
-    pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<ScheduledNode>), Invalid> {
+    pub(crate) fn write_nodes(&mut self) -> Result<(Vec<Node>, Vec<ScheduledNode>), Invalid> {
         self.merge_sources();
-        let mut writes: Vec<Option<Write>> = self.operators.iter_mut().map(|operator| operator.write.take()).collect();
+        let mut writes: Vec<Option<WriteNodesFn>> =
+            self.operators.iter_mut().map(|operator| operator.write.take()).collect();
         let invalid = self.invalid.take();
-        let mut writer = Writer { graph: self, nodes: Vec::new(), schedules: Vec::new(), operator: ROOT, invalid };
+        let mut writer = NodeWriter {
+            graph: self,
+            nodes: Vec::new(),
+            schedules: Vec::new(),
+            current_operator_index: ROOT_OPERATOR_INDEX,
+            invalid,
+        };
         let mut written = vec![false; writes.len()];
-        let mut next = BinaryHeap::from([Reverse((0, ROOT))]);
+        let mut next = BinaryHeap::from([Reverse((0, ROOT_OPERATOR_INDEX))]);
         while let Some(Reverse((_, id))) = next.pop() {
             let operator = &writer.graph.operators[id];
             if written[id] || !operator.parents.iter().all(|&parent| written[parent]) {
                 continue;
             }
             written[id] = true;
-            writer.operator = id;
+            writer.current_operator_index = id;
             if let Some(write) = writes[id].take() {
                 write(&mut writer);
             }
             let operators = &writer.graph.operators;
-            next.extend(operators[id].children.iter().map(|&child| Reverse((operators[child].priority + 1, child))));
+            next.extend(
+                operators[id].children.iter().map(|&child| Reverse((operators[child].build_priority + 1, child))),
+            );
         }
         match writer.invalid {
             Some(invalid) => Err(invalid),
@@ -297,13 +306,13 @@ impl Graph {
 /// A processor of the running topology.
 pub(crate) struct Node {
     pub(crate) name: String,
-    pub(crate) role: Role,
+    pub(crate) role: NodeRole,
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: BTreeSet<usize>,
 }
 
-pub(crate) enum Role {
+pub(crate) enum NodeRole {
     Source {
         topic: usize,
         factory: SourceFactory,
@@ -336,50 +345,50 @@ pub(crate) type SourceFactory = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send +
 pub(crate) type ProcessorFactory = Box<dyn Fn(&[usize]) -> AnyOperator + Send + Sync>;
 
 /// Collects the runtime nodes that the logical operators create while the topology is built, in creation order.
-pub(crate) struct Writer<'g> {
+pub(crate) struct NodeWriter<'g> {
     graph: &'g Graph,
     nodes: Vec<Node>,
     schedules: Vec<ScheduledNode>,
     /// The index of the operator whose nodes are currently being created.
-    operator: usize,
+    current_operator_index: usize,
     invalid: Option<Invalid>,
 }
 
-impl Writer<'_> {
+impl NodeWriter<'_> {
     /// Returns the names of this operator's parent nodes.
     pub(crate) fn parents(&self) -> Vec<String> {
         let operators = &self.graph.operators;
-        operators[self.operator].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
+        operators[self.current_operator_index].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
     }
 
     /// Returns whether this operator must forward records with null keys.
     pub(crate) fn keeps_null_keys(&self) -> bool {
-        self.graph.keeps_null_keys(self.operator)
+        self.graph.keeps_null_keys(self.current_operator_index)
     }
 
     /// Returns whether the named parent emits rows from a versioned store.
     pub(crate) fn is_versioned(&self, parent: &str) -> bool {
         let operators = &self.graph.operators;
-        let named = operators[self.operator].parents.iter().find(|&&id| operators[id].name == parent);
+        let named = operators[self.current_operator_index].parents.iter().find(|&&id| operators[id].name == parent);
         named.is_some_and(|&id| self.graph.is_versioned(id))
     }
 
-    pub(crate) fn source(&mut self, name: &str, topic: usize, factory: SourceFactory) {
+    pub(crate) fn add_source(&mut self, name: &str, topic: usize, factory: SourceFactory) {
         self.check_source(topic);
-        self.node(name, &[], &[], Role::Source { topic, factory });
+        self.add_node(name, &[], &[], NodeRole::Source { topic, factory });
     }
 
     /// Writes the source and store nodes of a global table.
     pub(crate) fn global_table(&mut self, source: &str, table: &str, topic: usize, store: usize) {
         self.check_source(topic);
-        self.node(source, &[], &[], Role::GlobalSource { topic });
-        self.node(table, &[source.to_owned()], &[store], Role::GlobalTable);
+        self.add_node(source, &[], &[], NodeRole::GlobalSource { topic });
+        self.add_node(table, &[source.to_owned()], &[store], NodeRole::GlobalTable);
     }
 
     fn check_source(&mut self, topic: usize) {
         let is_duplicate = |node: &Node| match &node.role {
-            Role::Source { topic: other, .. } | Role::GlobalSource { topic: other } => *other == topic,
-            Role::Processor(_) | Role::GlobalTable | Role::Sink { .. } => false,
+            NodeRole::Source { topic: other, .. } | NodeRole::GlobalSource { topic: other } => *other == topic,
+            NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => false,
         };
         if self.nodes.iter().any(is_duplicate) {
             let topic = &self.graph.topics[topic].name;
@@ -389,33 +398,33 @@ impl Writer<'_> {
         }
     }
 
-    pub(crate) fn processor(
+    pub(crate) fn add_processor(
         &mut self,
         name: &str,
         parents: &[String],
         stores: &[usize],
         factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
-        self.node(name, parents, stores, Role::Processor(Box::new(factory)));
+        self.add_node(name, parents, stores, NodeRole::Processor(Box::new(factory)));
     }
 
     /// Schedules punctuation for the most recently added node. `next` is the index of the `Context::clocks` entry
     /// reserved for this schedule's next punctuation time.
-    pub(crate) fn schedule(&mut self, schedule: Schedule, next: usize) {
+    pub(crate) fn schedule_punctuation(&mut self, schedule: Schedule, next: usize) {
         self.schedules.push(ScheduledNode { node: self.nodes.len() - 1, schedule, next });
     }
 
-    pub(crate) fn sink(
+    pub(crate) fn add_sink(
         &mut self,
         name: &str,
         parents: &[String],
         topic: usize,
         factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
-        self.node(name, parents, &[], Role::Sink { topic, factory: Box::new(factory) });
+        self.add_node(name, parents, &[], NodeRole::Sink { topic, factory: Box::new(factory) });
     }
 
-    fn node(&mut self, name: &str, parents: &[String], stores: &[usize], role: Role) {
+    fn add_node(&mut self, name: &str, parents: &[String], stores: &[usize], role: NodeRole) {
         if self.nodes.iter().any(|node| node.name == name) {
             self.set_invalid(format!("two operators are named {name}; rename one of them"));
         }

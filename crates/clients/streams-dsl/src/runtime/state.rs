@@ -21,7 +21,7 @@ use std::marker::PhantomData;
 use types::Timestamp;
 
 /// Read access to a table's rows.
-pub(crate) trait View<K, V>: Send + Sync {
+pub(crate) trait TableView<K, V>: Send + Sync {
     /// Returns the current row and its timestamp.
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError>;
 
@@ -52,17 +52,17 @@ impl<K, V> Clone for KeyValueState<K, V> {
 
 impl<K, V: Datum> KeyValueState<K, V> {
     pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>) -> KeyValueState<K, V> {
-        let store = graph.store(name, StoreKind::KeyValue);
+        let store = graph.register_store(name, StoreKind::KeyValue);
         KeyValueState { store, changelog: graph.stores[store].changelog, keys, values: PhantomData }
     }
 
-    pub(crate) fn key(&self, key: &K) -> Vec<u8> {
+    pub(crate) fn encode_key(&self, key: &K) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         self.keys.encode(key, &mut bytes);
         bytes
     }
 
-    pub(crate) fn row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
+    pub(crate) fn read_row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
         context.rows(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
     }
 
@@ -77,9 +77,9 @@ impl<K, V: Datum> KeyValueState<K, V> {
         match value {
             Some(value) => {
                 value.encode(&mut bytes);
-                context.set(self.store, key, Some(&[&time, &bytes]));
+                context.set_row(self.store, key, Some(&[&time, &bytes]));
             }
-            None => context.set(self.store, key, None),
+            None => context.set_row(self.store, key, None),
         }
     }
 
@@ -97,7 +97,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
         at: Timestamp,
         headers: &Headers,
     ) {
-        let envelope = context.change(self.changelog, at, headers);
+        let envelope = context.changelog_envelope(self.changelog, at, headers);
         let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
         let value = context.output.push(envelope, Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)), value);
         let rows = context.stores[self.store].as_mut().expect("an operator's stores exist");
@@ -114,25 +114,25 @@ pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp),
     Ok((V::decode(value).map_err(decode_error)?, Timestamp(i64::from_be_bytes(*time))))
 }
 
-impl<K, V: Datum> View<K, V> for KeyValueState<K, V> {
+impl<K, V: Datum> TableView<K, V> for KeyValueState<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
-        self.row(context, &self.key(key))
+        self.read_row(context, &self.encode_key(key))
     }
 }
 
 /// The rows of a global table, which are read-only for all tasks.
 pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
-impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
+impl<K, V: Datum> TableView<K, V> for GlobalState<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         let rows = context.global_stores[self.0.store].as_ref().expect("a global table's store exists");
-        rows.get(&self.0.key(key)).map(|row| decode_timestamped(&row)).transpose()
+        rows.get(&self.0.encode_key(key)).map(|row| decode_timestamped(&row)).transpose()
     }
 }
 
 /// A segmented store of rows by key and time, which expire after a retention period.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Segments {
+pub(crate) struct SegmentedStore {
     pub(crate) store: usize,
     changelog: usize,
     /// Index of the entry in `Context::clocks` that holds the highest timestamp of any row in this store.
@@ -143,17 +143,27 @@ pub(crate) struct Segments {
 }
 
 /// Length of the prefix before the key: the segment number and the key's length.
-const PREFIX: usize = 12;
+const ROW_KEY_PREFIX_BYTES: usize = 12;
 
-impl Segments {
+impl SegmentedStore {
     /// Creates a store with this name. `windows` selects its changelog format.
-    pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: WindowChangelogFormat) -> Segments {
-        let store = graph.store(name, StoreKind::Windowed { retention_ms });
-        let (changelog, max_timestamp_clock) = (graph.stores[store].changelog, graph.clock());
+    pub(crate) fn new(
+        graph: &mut Graph,
+        name: &str,
+        retention_ms: i64,
+        windows: WindowChangelogFormat,
+    ) -> SegmentedStore {
+        let store = graph.register_store(name, StoreKind::Windowed { retention_ms });
+        let (changelog, max_timestamp_clock) = (graph.stores[store].changelog, graph.allocate_clock());
         // Each segment covers half of the retention period, so two or three segments exist at a time, as in Kafka
         // Streams.
-        let segments =
-            Segments { store, changelog, max_timestamp_clock, retention_ms, interval_ms: (retention_ms / 2).max(1) };
+        let segments = SegmentedStore {
+            store,
+            changelog,
+            max_timestamp_clock,
+            retention_ms,
+            interval_ms: (retention_ms / 2).max(1),
+        };
         graph.stores[store].changelog_format = ChangelogFormat::Segments(segments, windows);
         segments
     }
@@ -165,9 +175,9 @@ impl Segments {
 
     /// Builds the key under which a row is stored. `time` is the timestamp that follows the record key in the changelog
     /// key, and `rest` is the remainder of the changelog key.
-    pub(crate) fn row(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
-        let mut row = Vec::with_capacity(PREFIX + key.len() + 8 + rest.len());
-        row.extend_from_slice(&self.segment(time));
+    pub(crate) fn row_key(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
+        let mut row = Vec::with_capacity(ROW_KEY_PREFIX_BYTES + key.len() + 8 + rest.len());
+        row.extend_from_slice(&self.segment_prefix(time));
         row.extend_from_slice(&u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes());
         row.extend_from_slice(key);
         row.extend_from_slice(&time.to_be_bytes());
@@ -175,7 +185,7 @@ impl Segments {
         row
     }
 
-    fn segment(self, time: i64) -> [u8; 8] {
+    fn segment_prefix(self, time: i64) -> [u8; 8] {
         (time.max(0) / self.interval_ms).to_be_bytes()
     }
 
@@ -185,7 +195,7 @@ impl Segments {
     }
 
     pub(crate) fn get(self, context: &Context<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
-        let row = self.row(key, time, rest);
+        let row = self.row_key(key, time, rest);
         let is_retained = time >= self.min_retained_time(context);
         is_retained.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
     }
@@ -200,8 +210,8 @@ impl Segments {
         (at, headers): (Timestamp, &Headers),
     ) {
         let logged = [key, &time.to_be_bytes(), rest].concat();
-        context.log(self.changelog, &logged, value.map(|(_, value)| value), at, headers);
-        let row = self.row(key, time, rest);
+        context.write_changelog(self.changelog, &logged, value.map(|(_, value)| value), at, headers);
+        let row = self.row_key(key, time, rest);
         if value.is_some() {
             context.advance_clock(self.max_timestamp_clock, Timestamp(time));
         }
@@ -224,13 +234,13 @@ impl Segments {
         if context.cache.is_none() {
             return self.put(context, (key, time, rest), value, (at, Headers::NONE));
         }
-        let row = self.row(key, time, rest);
+        let row = self.row_key(key, time, rest);
         match value {
             Some((before, value)) => {
                 context.advance_clock(self.max_timestamp_clock, Timestamp(time));
-                context.set(self.store, &row, Some(&[before, value]));
+                context.set_row(self.store, &row, Some(&[before, value]));
             }
-            None => context.set(self.store, &row, None),
+            None => context.set_row(self.store, &row, None),
         }
     }
 
@@ -241,7 +251,7 @@ impl Segments {
         let mut start = from.max(self.min_retained_time(context));
         while start <= to {
             let next_segment = (start / self.interval_ms).saturating_add(1).saturating_mul(self.interval_ms);
-            let (low, high) = (self.row(key, start, &[]), self.row(key, to.min(next_segment - 1), &[0xff; 8]));
+            let (low, high) = (self.row_key(key, start, &[]), self.row_key(key, to.min(next_segment - 1), &[0xff; 8]));
             found.extend(context.rows(self.store).range(&low, &high));
             start = next_segment;
         }
@@ -254,7 +264,7 @@ impl Segments {
         if from > to {
             return Vec::new();
         }
-        let (low, mut high) = (self.segment(from), self.segment(to).to_vec());
+        let (low, mut high) = (self.segment_prefix(from), self.segment_prefix(to).to_vec());
         high.extend_from_slice(&[0xff; 4]);
         let mut rows = context.rows(self.store).range(&low, &high);
         rows.retain(|(row, _)| (from..=to).contains(&split_row_key(row).1));
@@ -268,7 +278,7 @@ impl Segments {
     /// Deletes the segments that are past retention, except those that may hold rows with timestamps at or after
     /// `needed`.
     pub(crate) fn drop_expired_segments(self, context: &mut Context<'_>, needed: i64) {
-        let floor = self.segment(self.min_retained_time(context).min(needed));
+        let floor = self.segment_prefix(self.min_retained_time(context).min(needed));
         context.rows_mut(self.store).delete_below(&floor);
     }
 }
@@ -282,7 +292,7 @@ pub(crate) fn split_row_key(row: &[u8]) -> (&[u8], i64, &[u8]) {
 }
 
 /// Builds the row key of a version.
-pub(crate) fn version(key: &[u8], at: Timestamp) -> Vec<u8> {
+pub(crate) fn version_row_key(key: &[u8], at: Timestamp) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes();
     [&length[..], key, &at.0.to_be_bytes()].concat()
 }
@@ -313,20 +323,20 @@ impl<K, V> Clone for VersionedState<K, V> {
 impl<K, V: Datum> VersionedState<K, V> {
     pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>, history_ms: i64) -> VersionedState<K, V> {
         let rows = KeyValueState::new(graph, name, keys);
-        let max_timestamp_clock = graph.clock();
+        let max_timestamp_clock = graph.allocate_clock();
         graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
         graph.stores[rows.store].changelog_format =
             ChangelogFormat::Versions { observed_time_clock: max_timestamp_clock };
         VersionedState { rows, max_timestamp_clock, history_ms }
     }
 
-    pub(crate) fn store(&self) -> usize {
+    pub(crate) fn store_index(&self) -> usize {
         self.rows.store
     }
 
     /// Builds the row key of a key's version at `at`. The length prefix keeps the versions of different keys apart.
-    fn version(&self, key: &K, at: Timestamp) -> Vec<u8> {
-        version(&self.rows.key(key), at)
+    fn version_row_key(&self, key: &K, at: Timestamp) -> Vec<u8> {
+        version_row_key(&self.rows.encode_key(key), at)
     }
 
     /// Returns the latest version at or before `at`, or `None` if there is none or it is a tombstone.
@@ -336,7 +346,9 @@ impl<K, V: Datum> VersionedState<K, V> {
         key: &K,
         at: Timestamp,
     ) -> Result<Option<(V, Timestamp)>, TaskError> {
-        let versions = context.rows(self.rows.store).range(&self.version(key, Timestamp(0)), &self.version(key, at));
+        let versions = context
+            .rows(self.rows.store)
+            .range(&self.version_row_key(key, Timestamp(0)), &self.version_row_key(key, at));
         let Some((row, version)) = versions.last() else { return Ok(None) };
         let time = row.last_chunk().expect("a version ends with its timestamp");
         let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(decode_error)?;
@@ -351,13 +363,13 @@ impl<K, V: Datum> VersionedState<K, V> {
             value.encode(&mut bytes);
             bytes
         });
-        context.log(self.rows.changelog, &self.rows.key(key), logged.as_deref(), at, Headers::NONE);
+        context.write_changelog(self.rows.changelog, &self.rows.encode_key(key), logged.as_deref(), at, Headers::NONE);
         if at.0 < horizon {
             return None;
         }
         let version = encode_version(logged.as_deref());
-        let (first, last) = (self.version(key, Timestamp(0)), self.version(key, Timestamp(i64::MAX)));
-        let row = self.version(key, at);
+        let (first, last) = (self.version_row_key(key, Timestamp(0)), self.version_row_key(key, Timestamp(i64::MAX)));
+        let row = self.version_row_key(key, at);
         let rows = context.rows_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
@@ -370,7 +382,7 @@ impl<K, V: Datum> VersionedState<K, V> {
     }
 }
 
-impl<K, V: Datum> View<K, V> for VersionedState<K, V> {
+impl<K, V: Datum> TableView<K, V> for VersionedState<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.latest_version(context, key, Timestamp(i64::MAX))
     }

@@ -20,10 +20,10 @@ use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
 /// If the name of the benchmark operation starts with this prefix, the operation counts the records per key in the
 /// topic of the same name.
-const ROWS: &str = "bench-rows-";
+const RESTART_OPERATION_PREFIX: &str = "bench-rows-";
 
 fn build_topology(operation: &str, builder: &StreamsBuilder) {
-    let is_restart = operation.starts_with(ROWS);
+    let is_restart = operation.starts_with(RESTART_OPERATION_PREFIX);
     let records = builder.stream::<String, String>(if is_restart { operation } else { TOPICS[0] });
     match if is_restart { "count" } else { operation } {
         "map" => records.map_values(|_, value| value.to_uppercase()).to(TOPICS[2]),

@@ -1,7 +1,7 @@
 //! Fills the topics, starts a process, and waits until its group has consumed everything.
 
 use crate::TOPICS;
-use crate::process::{Process, new_group};
+use crate::process::{MeasuredProcess, new_group};
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions,
     ProducerRecord, Start,
@@ -10,19 +10,20 @@ use std::ops::{ControlFlow, Range};
 use thalweg_streams::Error;
 use tokio::time::Instant;
 
-const KEYS: u64 = 100_000;
+const DISTINCT_KEY_COUNT: u64 = 100_000;
 
 pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    for (topic, count) in TOPICS.into_iter().zip([records, KEYS, 0]) {
-        fill_topic(&client, topic, count, KEYS).await?;
+    for (topic, count) in TOPICS.into_iter().zip([records, DISTINCT_KEY_COUNT, 0]) {
+        fill_topic(&client, topic, count, DISTINCT_KEY_COUNT).await?;
     }
     let (admin, mut results) = (Admin::new(client.clone()), ResultConsumer::consume_from_latest(&client).await?);
     let started = Instant::now();
-    let mut process = Process::start(command, bootstrap, operation, &new_group(operation))?;
-    let first = async { results.next().await.map(|_| started.elapsed().as_millis()) };
+    let mut process = MeasuredProcess::start(command, bootstrap, operation, &new_group(operation))?;
+    let first = async { results.next_result_value().await.map(|_| started.elapsed().as_millis()) };
     let (first, ()) = tokio::try_join!(first, process.wait_until_consumed(&admin, TOPICS[0]))?;
-    let (all, cost, guarantee) = (started.elapsed().as_millis(), process.kill()?, command[command.len() - 1]);
+    let (all, cost, guarantee) =
+        (started.elapsed().as_millis(), process.kill_and_report_usage()?, command[command.len() - 1]);
     println!("{operation:<9} {guarantee:<15} {cost}  first result {first:>6} ms  all {all:>6} ms");
     Ok(())
 }
@@ -39,7 +40,7 @@ impl ResultConsumer {
     }
 
     /// Waits until a fetch returns result records, and returns the value of the first record.
-    pub(crate) async fn next(&mut self) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn next_result_value(&mut self) -> Result<Vec<u8>, Error> {
         let mut first = None;
         loop {
             for records in self.0.poll().await? {
@@ -63,11 +64,11 @@ pub(crate) async fn fill_topic(client: &Client, topic: &str, records: u64, keys:
     }
     let new = NewTopic { name: topic.to_owned(), partitions: Some(1), ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&new, false).await?;
-    write(client, topic, 0..records, keys).await
+    produce_records(client, topic, 0..records, keys).await
 }
 
 /// Produces one 100-byte record for each number in `numbers`.
-pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<u64>, keys: u64) -> Result<(), Error> {
+pub(crate) async fn produce_records(client: &Client, topic: &str, numbers: Range<u64>, keys: u64) -> Result<(), Error> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     for number in numbers {
         // A step that is coprime to the key count visits every key.

@@ -9,7 +9,7 @@ use thalweg_streams::Error;
 const TICKS_PER_SECOND: f64 = 100.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(crate) struct Process {
+pub(crate) struct MeasuredProcess {
     child: Child,
     name: String,
     group: String,
@@ -21,20 +21,25 @@ pub(crate) fn new_group(operation: &str) -> String {
     format!("bench-{operation}-{now}")
 }
 
-impl Process {
+impl MeasuredProcess {
     /// Starts the process. The last word of `command` is the processing guarantee.
-    pub(crate) fn start(command: &[&str], bootstrap: &str, operation: &str, group: &str) -> Result<Process, Error> {
+    pub(crate) fn start(
+        command: &[&str],
+        bootstrap: &str,
+        operation: &str,
+        group: &str,
+    ) -> Result<MeasuredProcess, Error> {
         let (name, words, guarantee) = (command[0], &command[1..command.len() - 1], command[command.len() - 1]);
         let child = Command::new(name).args(words).args([bootstrap, operation, group, guarantee]).spawn();
         let child = child.map_err(|error| Error::Invalid(format!("{name}: {error}")))?;
-        Ok(Process { child, name: name.to_owned(), group: group.to_owned() })
+        Ok(MeasuredProcess { child, name: name.to_owned(), group: group.to_owned() })
     }
 
     /// Waits until the application's group has committed the end offset of `topic`.
     pub(crate) async fn wait_until_consumed(&mut self, admin: &Admin, topic: &str) -> Result<(), Error> {
         let mut ticker = tokio::time::interval(POLL_INTERVAL);
         while !self.has_read(admin, topic).await? {
-            if let Some(status) = self.child.try_wait().map_err(|error| self.failed(&error))? {
+            if let Some(status) = self.child.try_wait().map_err(|error| self.process_error(&error))? {
                 return Err(Error::Invalid(format!("{} exited: {status}", self.name)));
             }
             ticker.tick().await;
@@ -50,15 +55,15 @@ impl Process {
     }
 
     /// Kills the process with SIGKILL and returns its CPU time and peak memory.
-    pub(crate) fn kill(mut self) -> Result<String, Error> {
+    pub(crate) fn kill_and_report_usage(mut self) -> Result<String, Error> {
         let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()));
         let cost = read("stat").and_then(|stat| Ok((cpu_seconds(&stat), peak_rss_mib(&read("status")?))));
-        self.child.kill().and_then(|()| self.child.wait()).map_err(|error| self.failed(&error))?;
-        let (cpu, memory) = cost.map_err(|error| self.failed(&error))?;
+        self.child.kill().and_then(|()| self.child.wait()).map_err(|error| self.process_error(&error))?;
+        let (cpu, memory) = cost.map_err(|error| self.process_error(&error))?;
         Ok(format!("{cpu:>7.2} CPU s  {memory:>6.0} MiB"))
     }
 
-    fn failed(&self, error: &std::io::Error) -> Error {
+    fn process_error(&self, error: &std::io::Error) -> Error {
         Error::Invalid(format!("{}: {error}", self.name))
     }
 }

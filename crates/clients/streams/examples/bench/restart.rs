@@ -1,27 +1,27 @@
 //! Restart benchmark. A process counts the records of many keys, and is then killed and restarted. The benchmark
 //! measures how long the restarted process takes to emit an updated count for the first key.
 
-use crate::measure::{ResultConsumer, fill_topic, write};
-use crate::process::{Process, new_group};
-use crate::{ROWS, TOPICS};
+use crate::measure::{ResultConsumer, fill_topic, produce_records};
+use crate::process::{MeasuredProcess, new_group};
+use crate::{RESTART_OPERATION_PREFIX, TOPICS};
 use client::{Admin, Client, ClientOptions, Isolation};
 use thalweg_streams::Error;
 use tokio::time::Instant;
 
 pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    let (topic, group) = (format!("{ROWS}{rows}"), new_group("restart"));
+    let (topic, group) = (format!("{RESTART_OPERATION_PREFIX}{rows}"), new_group("restart"));
     fill_topic(&client, &topic, rows, rows).await?;
     fill_topic(&client, TOPICS[2], 0, 1).await?;
-    let mut process = Process::start(command, bootstrap, &topic, &group)?;
+    let mut process = MeasuredProcess::start(command, bootstrap, &topic, &group)?;
     process.wait_until_consumed(&Admin::new(client.clone()), &topic).await?;
-    let before = process.kill()?;
+    let before = process.kill_and_report_usage()?;
     let mut results = ResultConsumer::consume_from_latest(&client).await?;
-    write(&client, &topic, 0..1, rows).await?;
+    produce_records(&client, &topic, 0..1, rows).await?;
     let started = Instant::now();
-    let process = Process::start(command, bootstrap, &topic, &group)?;
-    let count = results.next().await;
-    let (first, cost) = (started.elapsed().as_millis(), process.kill()?);
+    let process = MeasuredProcess::start(command, bootstrap, &topic, &group)?;
+    let count = results.next_result_value().await;
+    let (first, cost) = (started.elapsed().as_millis(), process.kill_and_report_usage()?);
     // Every run of this benchmark appends one more record with the first key, so the expected count is derived from the
     // topic's end offset.
     let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;

@@ -10,7 +10,7 @@ use super::DiskErrorSlot;
 use super::shared::{SharedStore, WeakSharedStore};
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
-use crate::memory::Memory;
+use crate::memory::MemoryBudget;
 use crate::task_id::TaskId;
 use budget::StoreMemoryBudget;
 use fjall::config::PartitioningPolicy;
@@ -34,9 +34,9 @@ pub(crate) struct StateDatabase {
 }
 
 impl StateDatabase {
-    pub(crate) fn open(dir: &Path, memory: Memory) -> Result<StateDatabase, Error> {
+    pub(crate) fn open(dir: &Path, memory: MemoryBudget) -> Result<StateDatabase, Error> {
         let database = Database::builder(dir).cache_size(memory.block_cache_bytes() as u64).worker_threads(1);
-        let database = database.open().map_err(|error| failed(dir, &error))?;
+        let database = database.open().map_err(|error| disk_error(dir, &error))?;
         Ok(StateDatabase {
             database,
             dir: dir.to_owned(),
@@ -49,12 +49,12 @@ impl StateDatabase {
         let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, keyspace_options)?);
         let names = self.database.list_keyspace_names();
         let forgotten = names.iter().filter(|name| name.starts_with(prefix)).try_for_each(|name| forget(name));
-        forgotten.map_err(|error| failed(&self.dir, &error))
+        forgotten.map_err(|error| disk_error(&self.dir, &error))
     }
 
     /// Opens a store's keyspace and returns it with the store's changelog offsets. Existing rows are deleted if they
     /// came from a different topic ID, or if the store's offsets exceed the topic's end offsets, `ends`.
-    fn rows(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, ChangelogProgress)> {
+    fn open_keyspace(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, ChangelogProgress)> {
         let mut rows = self.database.keyspace(name, keyspace_options)?;
         let mut progress = match ChangelogProgress::read(&rows)? {
             Some(known) if known.is_valid_for(topic, ends) => known,
@@ -71,7 +71,7 @@ impl StateDatabase {
 }
 
 /// The stores of one application.
-pub(super) struct Disk {
+pub(super) struct DiskStores {
     files: StateDatabase,
     /// The prefix of every store name.
     prefix: String,
@@ -80,24 +80,24 @@ pub(super) struct Disk {
     disk_error: DiskErrorSlot,
 }
 
-impl Disk {
-    pub(super) fn new(files: StateDatabase, prefix: String, disk_error: &DiskErrorSlot) -> Disk {
-        Disk { files, prefix, open: Mutex::default(), disk_error: disk_error.clone() }
+impl DiskStores {
+    pub(super) fn new(files: StateDatabase, prefix: String, disk_error: &DiskErrorSlot) -> DiskStores {
+        DiskStores { files, prefix, open: Mutex::default(), disk_error: disk_error.clone() }
     }
 
     /// Opens a store that is filled from a topic. `ends` has the end offset of each partition that it reads.
-    pub(super) fn store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
+    pub(super) fn open_store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
         let name = format!("{}{name}", self.prefix);
         let StateDatabase { dir, budget, .. } = &self.files;
-        let (rows, progress) = self.files.rows(&name, topic, ends).map_err(|error| failed(dir, &error))?;
+        let (rows, progress) = self.files.open_keyspace(&name, topic, ends).map_err(|error| disk_error(dir, &error))?;
         let store = SharedStore::new(DiskStore::new(rows, progress, budget.clone(), self.disk_error.clone()));
-        budget.add(store.downgrade());
+        budget.register_store(store.downgrade());
         self.open.lock().insert(name, store.downgrade());
         Ok(OpenStore { store, partition: 0, budget: budget.clone() })
     }
 
     /// Returns a committed row of an open store.
-    pub(super) fn read(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn read_committed_row(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
         let store = self.open.lock().get(&format!("{}{name}", self.prefix))?.upgrade()?;
         store.get(key).map(Cow::into_owned)
     }
@@ -109,14 +109,14 @@ impl Disk {
         open.iter().for_each(|store| store.write().flush());
     }
 
-    pub(super) fn stored(&self) -> Result<TaskOffsetSums, Error> {
+    pub(super) fn task_offset_sums(&self) -> Result<TaskOffsetSums, Error> {
         let StateDatabase { database, dir, .. } = &self.files;
         let mut stored = TaskOffsetSums::new();
         for name in database.list_keyspace_names() {
             let Some(task) = name.strip_prefix(&self.prefix).and_then(read_task) else { continue };
             let progress = database.keyspace(&name, keyspace_options).and_then(|rows| ChangelogProgress::read(&rows));
-            if let Some(progress) = progress.map_err(|error| failed(dir, &error))? {
-                *stored.entry(task).or_default() += progress.records();
+            if let Some(progress) = progress.map_err(|error| disk_error(dir, &error))? {
+                *stored.entry(task).or_default() += progress.offset_sum();
             }
         }
         Ok(stored)
@@ -172,7 +172,7 @@ fn keyspace_options() -> KeyspaceCreateOptions {
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
-fn failed(dir: &Path, error: &fjall::Error) -> Error {
+fn disk_error(dir: &Path, error: &fjall::Error) -> Error {
     let dir = dir.display();
     Error::State(format!(
         "cannot use the state in {dir}: {error}; delete the directory to restore the state from changelogs"
@@ -188,31 +188,31 @@ fn read_task(name: &str) -> Option<TaskId> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Disk, DiskErrorSlot, Memory, Offset, StateDatabase, StateStore, StoreChanges, Uuid};
+    use super::{DiskErrorSlot, DiskStores, MemoryBudget, Offset, StateDatabase, StateStore, StoreChanges, Uuid};
     use test_util::TempDir;
 
     /// Three stores share one memory limit. Each in turn is filled with more data than the limit allows, and then goes
     /// idle.
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
-        let (scratch, memory) = (TempDir::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
+        let (scratch, memory) = (TempDir::new("budget"), MemoryBudget { bytes_max: 256 * 1024, threads: 1 });
         let files = StateDatabase::open(&scratch, memory).expect("the database should open");
-        let disk = Disk::new(files.clone(), String::new(), &DiskErrorSlot::default());
+        let disk = DiskStores::new(files.clone(), String::new(), &DiskErrorSlot::default());
         let mut stores =
-            ["a", "b", "c"].map(|name| disk.store(name, Uuid::ONE, &[Offset(0)]).expect("the store should open"));
+            ["a", "b", "c"].map(|name| disk.open_store(name, Uuid::ONE, &[Offset(0)]).expect("the store should open"));
         for store in &mut stores {
             for key in 0..=u8::MAX {
                 let mut changes = StoreChanges::default();
                 changes.rows.insert(&[key], Some(&[key; 1024]));
                 store.apply(changes, Offset(i64::from(key) + 1));
-                assert!(files.budget.bytes() <= memory.rows_bytes(), "{} bytes", files.budget.bytes());
+                assert!(files.budget.used_bytes() <= memory.rows_bytes(), "{} bytes", files.budget.used_bytes());
             }
         }
         let has_all =
             |store: &dyn StateStore| (0..=u8::MAX).all(|key| store.get(&[key]).as_deref() == Some(&[key; 1024]));
         assert!(stores.iter().all(|store| has_all(store)));
-        assert!(files.budget.bytes() > 0);
+        assert!(files.budget.used_bytes() > 0);
         drop(stores);
-        assert_eq!(files.budget.bytes(), 0);
+        assert_eq!(files.budget.used_bytes(), 0);
     }
 }

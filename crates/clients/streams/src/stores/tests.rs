@@ -1,7 +1,7 @@
 //! Tests on-disk and in-memory stores against a reference map.
 
 use super::{Stores, TaskId};
-use crate::memory::Memory;
+use crate::memory::MemoryBudget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use streams_dsl::{StateStore, StoreChanges};
@@ -9,15 +9,15 @@ use test_util::TempDir;
 use types::{Offset, Uuid};
 
 const TASK: TaskId = TaskId { subtopology: 1, partition: 4 };
-const END: Offset = Offset(1_000_000);
+const CHANGELOG_END_OFFSET: Offset = Offset(1_000_000);
 
-fn rows(store: &dyn StateStore, from: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn scan_rows(store: &dyn StateStore, from: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
     store.scan(from).map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
 }
 
 /// Applies random changes to a store and a map, and checks that they agree.
 fn assert_matches_reference(stores: &Stores) {
-    let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open");
+    let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
     let (mut map, mut seed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), 1_u32);
     let mut next = move || {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -39,15 +39,15 @@ fn assert_matches_reference(stores: &Stores) {
         let from = vec![(next() % 256) as u8];
         let expected = map.range::<[u8], _>((Bound::Excluded(&from[..]), Bound::Unbounded));
         let expected: Vec<_> = expected.map(|(key, value)| (key.clone(), value.clone())).collect();
-        assert_eq!(rows(&*store, Bound::Excluded(&from)), expected, "after commit {commit}");
+        assert_eq!(scan_rows(&*store, Bound::Excluded(&from)), expected, "after commit {commit}");
         let key = vec![from[0], 1];
         assert_eq!(store.get(&key).as_deref(), map.get(&key).map(|value| &value[..]));
     }
-    assert_eq!((store.changelog(), rows(&*store, Bound::Unbounded).len()), (Offset(299), map.len()));
-    stores.check().expect("there should be no disk error");
+    assert_eq!((store.changelog(), scan_rows(&*store, Bound::Unbounded).len()), (Offset(299), map.len()));
+    stores.check_disk_error().expect("there should be no disk error");
 }
 
-fn put(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
+fn commit_row(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
     let mut changes = StoreChanges::default();
     changes.rows.insert(key, Some(b"value"));
     store.apply(changes, Offset(changelog));
@@ -56,7 +56,9 @@ fn put(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
 #[test]
 fn stores_match_reference_map() {
     let scratch = TempDir::new("stores-are-maps");
-    assert_matches_reference(&Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open"));
+    assert_matches_reference(
+        &Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
+    );
     assert_matches_reference(&Stores::in_memory());
 }
 
@@ -65,7 +67,7 @@ fn stores_match_reference_map() {
 fn frequently_flushed_store_matches_reference_map() {
     let scratch = TempDir::new("written-out-often");
     assert_matches_reference(
-        &Stores::on_disk(&scratch, Memory { bytes_max: 4 * 1024, threads: 1 })
+        &Stores::on_disk(&scratch, MemoryBudget { bytes_max: 4 * 1024, threads: 1 })
             .expect("the state directory should open"),
     );
 }
@@ -73,27 +75,40 @@ fn frequently_flushed_store_matches_reference_map() {
 #[test]
 fn disk_store_survives_reopen() {
     let scratch = TempDir::new("store-again");
-    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
-    put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open"), b"a", 7);
+    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    commit_row(
+        &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
+        b"a",
+        7,
+    );
     drop(stores);
-    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should reopen");
-    assert_eq!(stores.stored().expect("the stored offsets should be readable"), [(TASK, 7)].into());
-    let store = stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open");
+    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should reopen");
+    assert_eq!(stores.task_offset_sums().expect("the stored offsets should be readable"), [(TASK, 7)].into());
+    let store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
     assert_eq!((store.get(b"a").as_deref(), store.changelog()), (Some(&b"value"[..]), Offset(7)));
 }
 
 #[test]
 fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
     let scratch = TempDir::new("store-of-another");
-    for stores in
-        [Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open"), Stores::in_memory()]
-    {
-        put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open"), b"a", 7);
+    for stores in [
+        Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open"),
+        Stores::in_memory(),
+    ] {
+        commit_row(
+            &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
+            b"a",
+            7,
+        );
         // The topic was deleted and re-created.
-        let store = stores.open(TASK, "rows", Uuid(99), END).expect("the store should open");
+        let store = stores.open(TASK, "rows", Uuid(99), CHANGELOG_END_OFFSET).expect("the store should open");
         assert_eq!((store.get(b"a"), store.changelog()), (None, Offset(0)));
         drop(store);
-        put(&mut *stores.open(TASK, "rows", Uuid(99), END).expect("the store should open"), b"b", 7);
+        commit_row(
+            &mut *stores.open(TASK, "rows", Uuid(99), CHANGELOG_END_OFFSET).expect("the store should open"),
+            b"b",
+            7,
+        );
         // The changelog's end offset is now lower than the store's offset, as if the broker had lost the last records.
         let store = stores.open(TASK, "rows", Uuid(99), Offset(6)).expect("the store should open");
         assert_eq!((store.get(b"b"), store.changelog()), (None, Offset(0)));
@@ -104,8 +119,8 @@ fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
 fn latest_value_in_disk_store_survives_repeated_restarts() {
     let scratch = TempDir::new("many-starts");
     for start in 1..=6_u8 {
-        let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
-        let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open");
+        let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+        let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
         let before = (start > 1).then_some([start - 1]);
         assert_eq!(store.get(b"a").as_deref(), before.as_ref().map(|value| &value[..]));
         let mut changes = StoreChanges::default();
@@ -118,42 +133,47 @@ fn latest_value_in_disk_store_survives_repeated_restarts() {
 #[test]
 fn disk_store_accepts_empty_key_but_not_oversized_key() {
     let scratch = TempDir::new("odd-keys");
-    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
-    put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open"), b"", 1);
-    let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open");
-    assert_eq!(rows(&*store, Bound::Unbounded), [(vec![], b"value".to_vec())]);
-    assert_eq!((store.get(&vec![7; 70_000]), stores.check().is_ok()), (None, true));
-    put(&mut *store, &vec![7; 70_000], 2);
+    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    commit_row(
+        &mut *stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open"),
+        b"",
+        1,
+    );
+    let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
+    assert_eq!(scan_rows(&*store, Bound::Unbounded), [(vec![], b"value".to_vec())]);
+    assert_eq!((store.get(&vec![7; 70_000]), stores.check_disk_error().is_ok()), (None, true));
+    commit_row(&mut *store, &vec![7; 70_000], 2);
     drop(store);
-    let error = stores.check().expect_err("the oversized key should fail to be written").to_string();
+    let error = stores.check_disk_error().expect_err("the oversized key should fail to be written").to_string();
     assert!(error.contains("a key has 70000 bytes"), "{error}");
 }
 
-/// `Stores::stored` reads offsets only from disk, so it shows what a restart after a kill would find.
+/// `Stores::task_offset_sums` reads offsets only from disk, so it shows what a restart after a kill would find.
 #[test]
 fn flush_writes_buffered_changes_to_disk() {
     let scratch = TempDir::new("write-out");
-    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
-    let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open");
-    put(&mut *store, b"a", 7);
-    assert_eq!(stores.stored().expect("the stored offsets should be readable"), [].into());
+    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let mut store = stores.open(TASK, "rows", Uuid::ONE, CHANGELOG_END_OFFSET).expect("the store should open");
+    commit_row(&mut *store, b"a", 7);
+    assert_eq!(stores.task_offset_sums().expect("the stored offsets should be readable"), [].into());
     stores.flush();
-    assert_eq!(stores.stored().expect("the stored offsets should be readable"), [(TASK, 7)].into());
+    assert_eq!(stores.task_offset_sums().expect("the stored offsets should be readable"), [(TASK, 7)].into());
 }
 
 #[test]
 fn global_store_tracks_offset_per_partition() {
     let scratch = TempDir::new("global-store");
-    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
-    let table = stores.open_global("rows", Uuid::ONE, &[END; 2]).expect("the store should open");
-    put(&mut *table.for_partition(0), b"a", 7);
-    put(&mut *table.for_partition(1), b"b", 3);
+    let stores = Stores::on_disk(&scratch, MemoryBudget::default()).expect("the state directory should open");
+    let table = stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET; 2]).expect("the store should open");
+    commit_row(&mut *table.for_partition(0), b"a", 7);
+    commit_row(&mut *table.for_partition(1), b"b", 3);
     drop(table);
     // The topic has gained a partition.
-    let table = stores.open_global("rows", Uuid::ONE, &[END; 3]).expect("the store should open");
+    let table = stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET; 3]).expect("the store should open");
     assert_eq!([0, 1, 2].map(|partition| table.offset(partition).0), [7, 3, 0]);
-    assert_eq!(rows(&*table.for_partition(2), Bound::Unbounded).len(), 2);
+    assert_eq!(scan_rows(&*table.for_partition(2), Bound::Unbounded).len(), 2);
     drop(table);
-    let table = stores.open_global("rows", Uuid::ONE, &[END, Offset(2)]).expect("the store should open");
+    let table =
+        stores.open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET, Offset(2)]).expect("the store should open");
     assert_eq!((table.offset(0), table.read(b"a")), (Offset(0), None));
 }

@@ -27,7 +27,7 @@ impl AppShared {
             ProcessingGuarantee::ExactlyOnce => Some(TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }),
             ProcessingGuarantee::AtLeastOnce => None,
         };
-        let buffer_bytes = self.options.memory().producer_bytes();
+        let buffer_bytes = self.options.memory_budget().producer_bytes();
         let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
         Ok(Producer::new(client.clone(), options).await?)
     }
@@ -35,13 +35,13 @@ impl AppShared {
 
 impl Worker {
     /// Sends a task's pending output.
-    pub(super) async fn send(&mut self, id: TaskId) -> Result<(), Error> {
+    pub(super) async fn send_task_output(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
         // Nothing computed from a failed read may be published.
-        self.shared.stores.check()?;
+        self.shared.stores.check_disk_error()?;
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
@@ -68,13 +68,13 @@ impl Worker {
     }
 
     /// Flushes a task's cached changes and sends them.
-    pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
+    pub(super) async fn flush_task(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         let dropped = task.task.dropped_records();
-        self.failures
-            .catch_panic(id, || task.task.flush(&self.globals, time::now()).map_err(|error| task.failed(error)))?;
+        self.failure_tracker
+            .catch_panic(id, || task.task.flush(&self.globals, time::now()).map_err(|error| task.task_error(error)))?;
         self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
-        self.send(id).await
+        self.send_task_output(id).await
     }
 
     /// Begins a transaction if exactly-once is enabled and none is open.
@@ -106,7 +106,9 @@ impl Worker {
                     tracing::warn!("skipping the record in {topic}-{partition} at offset {offset}: {message}")
                 }
                 to_topic @ ErrorPolicy::DeadLetter(_) => {
-                    let name = to_topic.topic(&self.shared.application).expect("the dead-letter policy has a topic");
+                    let name = to_topic
+                        .dead_letter_topic(&self.shared.application)
+                        .expect("the dead-letter policy has a topic");
                     tracing::warn!(
                         "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
                     );
@@ -126,9 +128,9 @@ impl Worker {
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
         let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
-        let is_full =
-            bytes > self.shared.options.memory().uncommitted_bytes() || self.failures.remaining_before_commit() == 0;
-        (is_full || self.committed_at.is_none_or(|at| at.elapsed() >= interval))
+        let is_full = bytes > self.shared.options.memory_budget().max_uncommitted_bytes()
+            || self.failure_tracker.remaining_before_commit() == 0;
+        (is_full || self.last_committed_at.is_none_or(|at| at.elapsed() >= interval))
             && self.tasks.values().any(|task| task.is_dirty)
     }
 
@@ -139,10 +141,10 @@ impl Worker {
             return Ok(());
         }
         for &id in &dirty {
-            self.flush(id).await?;
+            self.flush_task(id).await?;
         }
-        self.shared.stores.check()?;
-        let offsets = self.offsets(&dirty);
+        self.shared.stores.check_disk_error()?;
+        let offsets = self.offsets_to_commit(&dirty);
         let member = self.membership.metadata(&self.shared);
         match self.shared.options.guarantee {
             ProcessingGuarantee::ExactlyOnce => {
@@ -157,18 +159,18 @@ impl Worker {
             }
         }
         self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.commit_local_state());
-        self.failures.committed(&self.tasks);
+        self.failure_tracker.on_commit(&self.tasks);
         self.shared.counters.commits.add(1);
-        self.committed_at = Some(Instant::now());
-        self.shared.stores.check()
+        self.last_committed_at = Some(Instant::now());
+        self.shared.stores.check_disk_error()
     }
 
     /// Returns the offsets to commit for the tasks. The metadata of each offset holds the timestamps that the task's
     /// operators track, such as the stream time.
-    fn offsets(&mut self, tasks: &[TaskId]) -> BTreeMap<TopicPartition, CommittedOffset> {
+    fn offsets_to_commit(&mut self, tasks: &[TaskId]) -> BTreeMap<TopicPartition, CommittedOffset> {
         let mut offsets = BTreeMap::new();
         for task in tasks.iter().filter_map(|id| self.tasks.get(id)) {
-            let metadata = offset_metadata::write(task.task.clocks());
+            let metadata = offset_metadata::encode_clocks(task.task.clocks());
             for input in &task.inputs {
                 let committed = CommittedOffset {
                     offset: input.committable_offset(),
@@ -186,10 +188,10 @@ impl Worker {
     /// It is not safe to delete up to the consumer's position instead. Transaction markers and aborted records advance
     /// the position without triggering a commit, so it can be ahead of the committed offset.
     pub(super) fn purge_repartition_topics(&mut self) {
-        if self.purged_at.elapsed() < self.shared.options.purge_interval {
+        if self.repartition_purged_at.elapsed() < self.shared.options.purge_interval {
             return;
         }
-        self.purged_at = Instant::now();
+        self.repartition_purged_at = Instant::now();
         let mut done = Vec::new();
         for task in self.tasks.values() {
             let ours = task.inputs.iter().filter(|input| self.shared.topology.is_internal(input.topic));

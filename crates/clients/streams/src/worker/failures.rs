@@ -4,7 +4,7 @@
 //! last commit and reprocesses the same records without that one. If the failure appears only at commit time, such as
 //! an oversized result, the thread halves the number of records per commit until it has isolated one.
 
-use super::Tasks;
+use super::ActiveTasks;
 use crate::active_task::{FailedRecords, RecordPosition};
 use crate::dead_letters::ErrorPolicy;
 use crate::error::Error;
@@ -20,13 +20,13 @@ const MAX_CONSECUTIVE_FAILURES: usize = 100;
 /// State of the search for a failing record.
 pub(super) struct FailureTracker {
     stop_on_failure: bool,
-    pub(super) skipped: FailedRecords,
+    pub(super) records_to_skip: FailedRecords,
     /// The number of records processed since the last commit, any of which may be the cause of a failure.
-    /// `last_suspect` is the most recent one.
-    suspect_count: usize,
-    last_suspect: Option<RecordPosition>,
+    /// `last_uncommitted_record` is the most recent one.
+    uncommitted_record_count: usize,
+    last_uncommitted_record: Option<RecordPosition>,
     /// The maximum number of records to process between two commits.
-    max_suspects: usize,
+    max_records_per_commit: usize,
     /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
     /// to a record.
     pub(super) has_clock_results: bool,
@@ -38,10 +38,10 @@ impl FailureTracker {
     pub(super) fn new(policy: &ErrorPolicy) -> FailureTracker {
         FailureTracker {
             stop_on_failure: *policy == ErrorPolicy::Stop,
-            skipped: FailedRecords::new(),
-            suspect_count: 0,
-            last_suspect: None,
-            max_suspects: usize::MAX,
+            records_to_skip: FailedRecords::new(),
+            uncommitted_record_count: 0,
+            last_uncommitted_record: None,
+            max_records_per_commit: usize::MAX,
             has_clock_results: false,
             rows: BTreeMap::new(),
         }
@@ -61,36 +61,40 @@ impl FailureTracker {
 
     /// Returns how many more records may be processed before the next commit.
     pub(super) fn remaining_before_commit(&self) -> usize {
-        self.max_suspects.saturating_sub(self.suspect_count)
+        self.max_records_per_commit.saturating_sub(self.uncommitted_record_count)
     }
 
     /// Records the outcome of a task's processing and the last record that it took.
     pub(super) fn record_outcome(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
         match outcome {
             Ok(0) => {}
-            Ok(count) => (self.suspect_count, self.last_suspect) = (self.suspect_count + count, last),
-            Err(_) => (self.suspect_count, self.last_suspect) = (1, last),
+            Ok(count) => {
+                (self.uncommitted_record_count, self.last_uncommitted_record) =
+                    (self.uncommitted_record_count + count, last)
+            }
+            Err(_) => (self.uncommitted_record_count, self.last_uncommitted_record) = (1, last),
         }
     }
 
     /// Updates the tracker after a successful commit. Forgets the records marked for skipping, except those that a task
     /// has not reached yet.
-    pub(super) fn committed(&mut self, tasks: &Tasks) {
-        (self.suspect_count, self.max_suspects) = (0, self.max_suspects.saturating_mul(2));
+    pub(super) fn on_commit(&mut self, tasks: &ActiveTasks) {
+        (self.uncommitted_record_count, self.max_records_per_commit) =
+            (0, self.max_records_per_commit.saturating_mul(2));
         self.has_clock_results = false;
-        self.skipped.retain(|position, _| tasks.values().any(|task| task.has_yet_to_process(*position)));
+        self.records_to_skip.retain(|position, _| tasks.values().any(|task| task.is_record_unprocessed(*position)));
     }
 
     /// Returns whether the thread can resume from its last commit after this error.
     pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
-        let last = self.last_suspect.filter(|_| !self.has_clock_results);
+        let last = self.last_uncommitted_record.filter(|_| !self.has_clock_results);
         self.has_clock_results = false;
-        match (std::mem::take(&mut self.suspect_count), last) {
+        match (std::mem::take(&mut self.uncommitted_record_count), last) {
             _ if error.is_recoverable() => true,
             _ if self.stop_on_failure || !error.is_record_error() => false,
             (1, Some(last)) => self.skip_record(last, error),
             (suspects, _) => {
-                self.max_suspects = (suspects / 2).max(1);
+                self.max_records_per_commit = (suspects / 2).max(1);
                 suspects > 1
             }
         }
@@ -105,7 +109,7 @@ impl FailureTracker {
         // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
         // records.
         (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
-        *count <= MAX_CONSECUTIVE_FAILURES && self.skipped.insert(position, error.to_string()).is_none()
+        *count <= MAX_CONSECUTIVE_FAILURES && self.records_to_skip.insert(position, error.to_string()).is_none()
     }
 }
 
@@ -138,6 +142,6 @@ mod tests {
         let mut failures = FailureTracker::new(&ErrorPolicy::Skip);
         failures.record_outcome(&Ok(1), Some((0, 0, 7)));
         failures.has_clock_results = true;
-        assert!(!failures.can_recover_from(&panic_error()) && failures.skipped.is_empty());
+        assert!(!failures.can_recover_from(&panic_error()) && failures.records_to_skip.is_empty());
     }
 }

@@ -16,16 +16,16 @@ use tokio::sync::watch;
 use types::Offset;
 
 /// The ListOffsets timestamp for the end of a log.
-const LATEST: i64 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
 
 /// The global tables of an application.
 pub(crate) struct GlobalTables {
     /// The tables by store name.
-    tables: BTreeMap<String, Table>,
+    tables: BTreeMap<String, GlobalTable>,
     is_read: watch::Sender<bool>,
 }
 
-struct Table {
+struct GlobalTable {
     topic: Arc<str>,
     store: GlobalStore,
     /// The end offset of each partition when the application started.
@@ -47,11 +47,11 @@ impl GlobalTables {
             let described = client.refresh_topic(&topic, false).await?;
             let partitions: Vec<(&str, i32)> =
                 described.partitions.iter().map(|one| (&*topic, one.partition)).collect();
-            let startup_end_offsets = client.list_offsets(&partitions, LATEST, isolation).await?;
+            let startup_end_offsets = client.list_offsets(&partitions, LATEST_TIMESTAMP, isolation).await?;
             let startup_end_offsets: Vec<Offset> =
                 partitions.iter().map(|tp| Offset(startup_end_offsets[tp])).collect();
             let store = stores.open_global(name, described.id, &startup_end_offsets)?;
-            tables.insert(name.clone(), Table { topic, store, startup_end_offsets });
+            tables.insert(name.clone(), GlobalTable { topic, store, startup_end_offsets });
         }
         Ok(GlobalTables { is_read: watch::Sender::new(tables.is_empty()), tables })
     }
@@ -68,7 +68,7 @@ impl GlobalTables {
     }
 
     /// Returns a committed row. The outer `None` means that no global table has a store with this name.
-    pub(crate) fn read(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
+    pub(crate) fn read_committed_row(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
         Some(self.tables.get(store)?.store.read(key))
     }
 
@@ -83,7 +83,7 @@ pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result
     let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
     let mut consumer = Consumer::new(client, options);
     let mut behind = Vec::new();
-    for Table { topic, store, startup_end_offsets } in shared.globals.tables.values() {
+    for GlobalTable { topic, store, startup_end_offsets } in shared.globals.tables.values() {
         for ((at, end), partition) in startup_end_offsets.iter().enumerate().zip(0..) {
             let start = Some(store.offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
             consumer.assign(topic, partition, start).await?;
@@ -96,7 +96,7 @@ pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result
         if behind.is_empty() {
             shared.globals.is_read.send_replace(true);
         }
-        for records in poll(&mut consumer).await? {
+        for records in poll_with_retries(&mut consumer).await? {
             let open =
                 || shared.globals.stores_for_partition(&shared.topology, records.partition.unsigned_abs() as usize);
             apply_records(shared, writers.entry(records.partition).or_insert_with(open), &records)?;
@@ -105,7 +105,7 @@ pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result
 }
 
 /// Waits for records, retrying while a broker is unavailable.
-async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
+async fn poll_with_retries(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
     loop {
         match consumer.poll().await.map_err(Error::from) {
             Err(error) if error.is_recoverable() => {
@@ -126,5 +126,5 @@ fn apply_records(shared: &AppShared, stores: &mut GlobalStores, records: &Partit
         ControlFlow::Continue(())
     })?;
     shared.counters.restored.add(count);
-    shared.stores.check()
+    shared.stores.check_disk_error()
 }

@@ -101,7 +101,7 @@ impl Handle {
     /// Returns this process's metrics. They remain available after the application has stopped.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.counters.read(self.try_running_app().map_or(0, |shared| shared.running_tasks.lock().len()))
+        self.counters.snapshot(self.try_running_app().map_or(0, |shared| shared.running_tasks.lock().len()))
     }
 
     fn try_running_app(&self) -> Option<Arc<AppShared>> {
@@ -117,8 +117,8 @@ impl Handle {
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running_app()?;
         let bytes = encode_key(key);
-        let row = match shared.globals.read(store, &bytes) {
-            Some(row) => shared.stores.check().map(|()| row)?,
+        let row = match shared.globals.read_committed_row(store, &bytes) {
+            Some(row) => shared.stores.check_disk_error().map(|()| row)?,
             None => read_committed_row(&shared, store, &bytes)?,
         };
         decode_row(store, row)
@@ -181,16 +181,16 @@ pub(crate) fn read_committed_row(shared: &AppShared, store: &str, key: &[u8]) ->
     if !shared.running_tasks.lock().contains(&task) {
         return Err(Error::TaskNotLocal { task });
     }
-    let row = shared.stores.read(task, store, key);
-    shared.stores.check().map(|()| row)
+    let row = shared.stores.read_committed_row(task, store, key);
+    shared.stores.check_disk_error().map(|()| row)
 }
 
 /// A query from this process to another instance.
 pub(crate) struct RemoteQuery {
     pub(crate) store: String,
     pub(crate) key: Vec<u8>,
-    pub(crate) response_tx: oneshot::Sender<Row>,
+    pub(crate) response_tx: oneshot::Sender<RawQueryResult>,
 }
 
 /// A stored row, prefixed with its timestamp, or `None` if the key is absent.
-pub(crate) type Row = Option<Vec<u8>>;
+pub(crate) type RawQueryResult = Option<Vec<u8>>;

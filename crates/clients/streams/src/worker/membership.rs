@@ -41,7 +41,7 @@ use types::ErrorCode;
 const MAX_JOIN_CHECKS: usize = 50;
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay used when no timer is due. It is long enough to act as "never".
-const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
+const FAR_FUTURE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A thread's assignment.
 pub(super) enum ThreadAssignment {
@@ -76,7 +76,7 @@ impl AppShared {
         format!("{}-standalone", self.application)
     }
 
-    fn membership(&self, client: &Client, number: usize) -> Result<Membership, Error> {
+    fn new_classic_membership(&self, client: &Client, number: usize) -> Result<Membership, Error> {
         let topics = self
             .resolved_topology
             .subtopology_by_source
@@ -124,7 +124,7 @@ impl ThreadMembership {
         let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
         Ok(ThreadMembership {
             streams: None,
-            membership: shared.membership(client, number)?,
+            membership: shared.new_classic_membership(client, number)?,
             background_join: None,
             is_new,
             is_sole_streams_member: false,
@@ -150,7 +150,7 @@ impl ThreadMembership {
         }
         match &self.background_join {
             Some(join) if *join.has_response.borrow() => join.started_at,
-            Some(_) => Instant::now() + FAR_FUTURE,
+            Some(_) => Instant::now() + FAR_FUTURE_DELAY,
             None => self.membership.next_heartbeat_at(),
         }
     }
@@ -238,7 +238,7 @@ impl Worker {
             let join = self
                 .membership
                 .background_join
-                .insert(BackgroundJoin::start(self.shared.membership(&self.client, self.thread_index)?));
+                .insert(BackgroundJoin::start(self.shared.new_classic_membership(&self.client, self.thread_index)?));
             let producer = tokio::select! {
                 biased;
                 () = join.wait_for_response() => None,
@@ -269,7 +269,7 @@ impl Worker {
         self.membership.membership.set_assignor(self.shared.assignor()?);
         tokio::select! {
             biased;
-            share = self.join() => share.map(Some),
+            share = self.join_group() => share.map(Some),
             () = wait_for_stop(stop) => Ok(None),
         }
     }
@@ -277,7 +277,7 @@ impl Worker {
     /// Joins the classic group. If other instances have converted it to a streams group in the meantime, joins that
     /// instead. A stopped Kafka Streams application does not leave its group, so joining may have to wait until that
     /// application's sessions expire.
-    async fn join(&mut self) -> Result<ThreadAssignment, Error> {
+    async fn join_group(&mut self) -> Result<ThreadAssignment, Error> {
         let started = Instant::now();
         loop {
             match self.membership.membership.join().await {

@@ -13,7 +13,7 @@ use streams_dsl::{StateStore, Task};
 use types::{Offset, PartitionId};
 
 /// The ListOffsets timestamp for the end of a log.
-const LATEST: i64 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
 
 type CommittedOffsets = BTreeMap<TopicPartition, CommittedOffset>;
 /// The end offsets of changelog partitions.
@@ -21,7 +21,7 @@ type ChangelogEndOffsets = BTreeMap<(Arc<str>, i32), Offset>;
 
 impl Worker {
     /// Opens the active and standby tasks of an assignment.
-    pub(super) async fn open(&mut self, share: &ThreadAssignment) -> Result<(), Error> {
+    pub(super) async fn open_assigned_tasks(&mut self, share: &ThreadAssignment) -> Result<(), Error> {
         let (tasks, standbys) = match share {
             ThreadAssignment::All => (self.shared.resolved_topology.all_tasks(), BTreeSet::new()),
             ThreadAssignment::Tasks { active, standbys } => {
@@ -40,7 +40,7 @@ impl Worker {
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
         let ends = self.changelog_end_offsets(&(&tasks | &standbys)).await?;
         for id in tasks {
-            let inputs = self.assign(id, &committed).await?;
+            let inputs = self.assign_input_partitions(id, &committed).await?;
             let clocks = self.committed_clocks(&inputs, id, &committed);
             let mut task = self.open_task(id, &clocks, inputs, &ends)?;
             if self.shared.options.cache_entries_max > 0 {
@@ -95,12 +95,16 @@ impl Worker {
         });
         let changelogs: Vec<(Arc<str>, i32)> = changelogs.collect();
         let partitions: Vec<(&str, i32)> = changelogs.iter().map(|(topic, partition)| (&**topic, *partition)).collect();
-        let ends = self.client.list_offsets(&partitions, LATEST, Isolation::ReadUncommitted).await?;
+        let ends = self.client.list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
         Ok(ends.into_iter().map(|((topic, partition), end)| ((Arc::from(topic), partition), Offset(end))).collect())
     }
 
     /// Starts reading a task's input partitions.
-    async fn assign(&mut self, id: TaskId, committed: &CommittedOffsets) -> Result<Vec<InputPartition>, Error> {
+    async fn assign_input_partitions(
+        &mut self,
+        id: TaskId,
+        committed: &CommittedOffsets,
+    ) -> Result<Vec<InputPartition>, Error> {
         let mut inputs = Vec::new();
         for &topic in &self.shared.resolved_topology.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
@@ -126,9 +130,11 @@ impl Worker {
     fn committed_clocks(&self, inputs: &[InputPartition], id: TaskId, committed: &CommittedOffsets) -> Vec<i64> {
         let count = self.shared.topology.clock_count();
         let known = inputs.iter().filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));
-        known.map(|known| offset_metadata::read(&known.metadata, count)).fold(vec![-1; count], |clocks, others| {
-            clocks.into_iter().zip(others).map(|(clock, other)| clock.max(other)).collect()
-        })
+        known
+            .map(|known| offset_metadata::decode_clocks(&known.metadata, count))
+            .fold(vec![-1; count], |clocks, others| {
+                clocks.into_iter().zip(others).map(|(clock, other)| clock.max(other)).collect()
+            })
     }
 
     fn open_stores(

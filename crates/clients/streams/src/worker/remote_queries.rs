@@ -7,7 +7,7 @@
 use crate::error::Error;
 use crate::topics;
 use crate::worker::AppShared;
-use crate::worker::handle::{RemoteQuery, Row, read_committed_row};
+use crate::worker::handle::{RawQueryResult, RemoteQuery, read_committed_row};
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions, ProducerRecord, Start};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use types::ErrorCode;
 
 /// Suffix of the query topic's name, which starts with the application ID.
-pub(crate) const SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
+pub(crate) const QUERY_TOPIC_SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
 /// Configs of the query topic, whose records are needed only briefly.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
@@ -43,8 +43,8 @@ impl RemoteQueryChannel {
 }
 
 /// Returns the name of an application's query topic.
-pub(crate) fn topic(application: &str) -> String {
-    format!("{application}{SUFFIX}")
+pub(crate) fn query_topic_name(application: &str) -> String {
+    format!("{application}{QUERY_TOPIC_SUFFIX}")
 }
 
 /// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
@@ -62,15 +62,15 @@ async fn serve_until_error(
     unsent: &mut mpsc::Receiver<RemoteQuery>,
     client: &Client,
 ) -> Result<Infallible, Error> {
-    let topic = topic(&shared.application);
+    let topic = query_topic_name(&shared.application);
     topics::ensure_single_partition_topic(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
     let producer =
         Producer::new(client.clone(), ProducerOptions { linger: Duration::ZERO, ..Default::default() }).await?;
     let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Latest, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
-    let id_prefix = [&shared.state_dir.process().to_bytes()[..], &start_offset.to_be_bytes()].concat();
-    let (mut waiting, mut number) = (BTreeMap::<Vec<u8>, oneshot::Sender<Row>>::new(), 0_u64);
+    let id_prefix = [&shared.state_dir.process_id().to_bytes()[..], &start_offset.to_be_bytes()].concat();
+    let (mut waiting, mut number) = (BTreeMap::<Vec<u8>, oneshot::Sender<RawQueryResult>>::new(), 0_u64);
     loop {
         let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
         tokio::select! {

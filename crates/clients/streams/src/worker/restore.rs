@@ -1,7 +1,7 @@
 //! State restoration: each store replays its changelog from its current offset to the end offset at the time the task
 //! was opened.
 
-use super::{AppShared, Tasks, Worker, wait_for_stop};
+use super::{ActiveTasks, AppShared, Worker, wait_for_stop};
 use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::task_id::TaskId;
@@ -19,7 +19,7 @@ type RestoringChangelogs = BTreeMap<(Arc<str>, i32), i64>;
 
 impl Worker {
     /// Restores the stores. Returns `false` if interrupted by a rebalance or by shutdown.
-    pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
+    pub(super) async fn restore_stores(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
         // Reset to the earliest offset, because compaction or retention may have moved the changelog's log start offset
         // past the store's offset.
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..self.shared.consumer_options() };
@@ -47,7 +47,7 @@ impl Worker {
                 is_behind
             });
         }
-        self.shared.stores.check()?;
+        self.shared.stores.check_disk_error()?;
         tracing::info!("restored {count} changelog records in {} ms", started.elapsed().as_millis());
         Ok(true)
     }
@@ -80,7 +80,7 @@ impl Worker {
 /// Applies changelog records to their tasks' stores and returns the number of records.
 pub(super) fn apply_changelog_records(
     shared: &AppShared,
-    tasks: &mut Tasks,
+    tasks: &mut ActiveTasks,
     polled: Vec<PartitionRecords>,
 ) -> Result<u64, Error> {
     let mut count = 0;
@@ -99,7 +99,7 @@ pub(super) fn apply_changelog_records(
             outcome = task.task.restore(changelog, InputRecord { offset, timestamp, key, value, headers });
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        outcome.map_err(|error| task.failed(error))?;
+        outcome.map_err(|error| task.task_error(error))?;
         task.changelog_end_offsets.insert(changelog, Offset(records.next_offset()));
         task.commit_local_state();
     }

@@ -2,20 +2,20 @@
 //! such a task immediately.
 
 use super::restore::apply_changelog_records;
-use super::{AppShared, Tasks};
+use super::{ActiveTasks, AppShared};
 use crate::active_task::ActiveTask;
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Start};
 
 pub(super) struct StandbyTasks {
-    tasks: Tasks,
+    tasks: ActiveTasks,
     consumer: Consumer,
 }
 
 impl StandbyTasks {
     pub(super) fn new(client: &Client, shared: &AppShared) -> StandbyTasks {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
-        StandbyTasks { tasks: Tasks::new(), consumer: Consumer::new(client.clone(), options) }
+        StandbyTasks { tasks: ActiveTasks::new(), consumer: Consumer::new(client.clone(), options) }
     }
 
     /// Starts following a task's changelogs.

@@ -43,8 +43,12 @@ impl Worker {
 
     async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
         let named = |(task, offset): (TaskId, i64)| ((task.subtopology.to_string(), task.partition), offset);
-        let stored =
-            self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.resolved_topology.has_state(*task));
+        let stored = self
+            .shared
+            .stores
+            .task_offset_sums()?
+            .into_iter()
+            .filter(|(task, _)| self.shared.resolved_topology.has_state(*task));
         let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
         let new =
             || Box::new(StreamsMembership::new(self.client.clone(), self.shared.membership_options(self.thread_index)));
@@ -100,7 +104,7 @@ impl AppShared {
         StreamsMembershipOptions {
             group: self.application.clone(),
             member: self.thread_id(number),
-            process: self.state_dir.process().to_string(),
+            process: self.state_dir.process_id().to_string(),
             topology: TopologyDescriber {
                 topology: &self.topology,
                 resolved_topology: &self.resolved_topology,
@@ -133,16 +137,16 @@ impl TopologyDescriber<'_> {
         let sinks = self.sorted_by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
         let changelogs = self.sorted_by_name(part.stores.iter().map(|store| store.changelog));
         let copartitioned = |together: &Vec<usize>| wire::CopartitionGroup {
-            source_topics: indexes(&external, together),
-            repartition_source_topics: indexes(&ours, together),
+            source_topics: indexes_of_selected(&external, together),
+            repartition_source_topics: indexes_of_selected(&ours, together),
             ..wire::CopartitionGroup::default()
         };
         wire::Subtopology {
             subtopology_id: Cow::Owned(id.to_string()),
-            source_topics: external.iter().map(|&topic| self.name(topic)).collect(),
-            state_changelog_topics: changelogs.map(|topic| self.internal(topic)).collect(),
-            repartition_sink_topics: sinks.map(|topic| self.name(topic)).collect(),
-            repartition_source_topics: ours.iter().map(|&topic| self.internal(topic)).collect(),
+            source_topics: external.iter().map(|&topic| self.topic_name(topic)).collect(),
+            state_changelog_topics: changelogs.map(|topic| self.describe_internal_topic(topic)).collect(),
+            repartition_sink_topics: sinks.map(|topic| self.topic_name(topic)).collect(),
+            repartition_source_topics: ours.iter().map(|&topic| self.describe_internal_topic(topic)).collect(),
             copartition_groups: part.copartitioned.iter().map(copartitioned).collect(),
             ..wire::Subtopology::default()
         }
@@ -150,8 +154,8 @@ impl TopologyDescriber<'_> {
 
     /// Describes an internal topic. The partition count is left to the coordinator, which checks it against the
     /// existing topics.
-    fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
-        let name = self.name(topic);
+    fn describe_internal_topic(&self, topic: usize) -> wire::TopicInfo<'static> {
+        let name = self.topic_name(topic);
         let internal = self.resolved_topology.internal.iter().find(|internal| *internal.name == *name);
         let configs = internal
             .expect("the resolved topology should list every internal topic")
@@ -170,17 +174,17 @@ impl TopologyDescriber<'_> {
         }
     }
 
-    fn name(&self, topic: usize) -> Cow<'static, str> {
+    fn topic_name(&self, topic: usize) -> Cow<'static, str> {
         Cow::Owned(self.topology.topics()[topic].to_string())
     }
 
     fn sorted_by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
-        topics.map(|topic| (self.name(topic), topic)).collect::<BTreeMap<_, _>>().into_values()
+        topics.map(|topic| (self.topic_name(topic), topic)).collect::<BTreeMap<_, _>>().into_values()
     }
 }
 
 /// Returns the indexes in `topics` of the topics in `selected`.
-fn indexes(topics: &[usize], selected: &[usize]) -> Vec<i16> {
+fn indexes_of_selected(topics: &[usize], selected: &[usize]) -> Vec<i16> {
     (0..).zip(topics).filter(|(_, topic)| selected.contains(topic)).map(|(index, _)| index).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, SPARE_CONNECTIONS, WRITE_TIMEOUT};
 use crate::request::{BODY_TIMEOUT, REQUEST_BYTES};
-use crate::{Body, Limits, Listener, ListenerOptions, MemoryBudget, Request, Response, serve};
+use crate::{Body, Listener, ListenerLimits, ListenerOptions, MemoryBudget, Request, Response, serve};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
 const CONNECTIONS_PER_ADDRESS: usize = 4;
-const SHARE: usize = 4 << 20;
+const MEMORY_BYTES_PER_CLIENT: usize = 4 << 20;
 
 /// The request handler of the test server. It uses the query string as the user name. `/wait` never responds, and
 /// `/large` sends a response larger than the socket buffers.
-async fn handle(mut request: Request) -> Response {
+async fn handle_test_request(mut request: Request) -> Response {
     if !request.query.is_empty()
         && let Err(rejected) = request.set_authenticated(Some(request.query.as_str().into()))
     {
         return rejected.into();
     }
-    match (request.body().await, request.path.as_str()) {
+    match (request.read_body().await, request.path.as_str()) {
         (Err(rejected), _) => rejected.into(),
         (_, "/wait") => std::future::pending().await,
         (_, "/large") => Response { status: 200, content_type: None, body: Body::from("x".repeat(32 << 20)) },
@@ -31,7 +31,9 @@ async fn handle(mut request: Request) -> Response {
         }
         (_, "/stream") => {
             let (sender, body) = Body::streamed();
-            spawn_local(async move { while sender.send(vec![0; SHARE / 16].into()).await.is_ok() {} });
+            spawn_local(
+                async move { while sender.send(vec![0; MEMORY_BYTES_PER_CLIENT / 16].into()).await.is_ok() {} },
+            );
             Response { status: 200, content_type: None, body }
         }
         (Ok(body), _) => Response::text(200, &body.len().to_string()),
@@ -44,12 +46,13 @@ struct Server {
 }
 
 async fn with_server(test: impl AsyncFnOnce(Server)) {
-    let memory = MemoryBudget::new(4 * SHARE);
-    let limits = Limits { connections: 6, connections_per_address: CONNECTIONS_PER_ADDRESS, memory: memory.clone() };
+    let memory = MemoryBudget::new(4 * MEMORY_BYTES_PER_CLIENT);
+    let limits =
+        ListenerLimits { connections: 6, max_connections_per_address: CONNECTIONS_PER_ADDRESS, memory: memory.clone() };
     let listener = Listener::open("127.0.0.1:0", &ListenerOptions { limits, ..ListenerOptions::default() }).unwrap();
     let server = Server { address: listener.address(), memory };
     let run = async {
-        spawn_local(serve(listener, handle));
+        spawn_local(serve(listener, handle_test_request));
         test(server).await;
     };
     LocalSet::new().run_until(run).await;
@@ -71,8 +74,8 @@ impl Server {
         stream
     }
 
-    async fn status(&self, host: u8, target: &str, body: &[u8]) -> u16 {
-        status(&mut self.send(host, target, body.len(), body).await).await
+    async fn request_status(&self, host: u8, target: &str, body: &[u8]) -> u16 {
+        read_status_code(&mut self.send(host, target, body.len(), body).await).await
     }
 
     async fn wait_for_memory(&self, is_reached: impl Fn(usize) -> bool) {
@@ -85,7 +88,7 @@ impl Server {
     }
 }
 
-async fn status(stream: &mut TcpStream) -> u16 {
+async fn read_status_code(stream: &mut TcpStream) -> u16 {
     let mut line = [0; 12];
     stream.read_exact(&mut line).await.unwrap();
     std::str::from_utf8(&line[9..]).unwrap().parse().unwrap()
@@ -108,30 +111,30 @@ async fn advance_past(timeout: Duration) {
 #[tokio::test]
 async fn body_size_is_limited_before_authentication() {
     with_server(async |server| {
-        assert_eq!(server.status(1, "/", &[b'x'; 16 << 10]).await, 200);
+        assert_eq!(server.request_status(1, "/", &[b'x'; 16 << 10]).await, 200);
         // The server discards the rest of an oversized body, so the client can finish sending and then read the error.
-        assert_eq!(server.status(1, "/", &vec![b'x'; 8 << 20]).await, 413);
-        assert_eq!(server.status(1, "/?alice", &vec![b'x'; 256 << 10]).await, 200);
+        assert_eq!(server.request_status(1, "/", &vec![b'x'; 8 << 20]).await, 413);
+        assert_eq!(server.request_status(1, "/?alice", &vec![b'x'; 256 << 10]).await, 200);
     })
     .await;
 }
 
 #[tokio::test]
 async fn request_body_is_rejected_if_its_parsed_json_would_exceed_memory_budget() {
-    with_server(async |server| assert_eq!(server.status(1, "/?alice", &[b','; 64 << 10]).await, 413)).await;
+    with_server(async |server| assert_eq!(server.request_status(1, "/?alice", &[b','; 64 << 10]).await, 413)).await;
 }
 
 #[tokio::test]
 async fn one_user_cannot_exhaust_shared_memory_budget() {
     with_server(async |server| {
-        let body = vec![b'x'; SHARE / 3];
+        let body = vec![b'x'; MEMORY_BYTES_PER_CLIENT / 3];
         let pending = server.send(1, "/wait?alice", body.len(), &body).await;
         server.wait_for_memory(|used| used == REQUEST_BYTES + 2 * body.len()).await;
-        assert_eq!(server.status(1, "/?alice", &body).await, 429);
-        assert_eq!(server.status(1, "/?bob", &body).await, 200);
+        assert_eq!(server.request_status(1, "/?alice", &body).await, 429);
+        assert_eq!(server.request_status(1, "/?bob", &body).await, 200);
         drop(pending);
         server.wait_for_memory(|used| used == 0).await;
-        assert_eq!(server.status(1, "/?alice", &body).await, 200);
+        assert_eq!(server.request_status(1, "/?alice", &body).await, 200);
     })
     .await;
 }
@@ -145,10 +148,10 @@ async fn idle_connections_do_not_block_new_connections() {
             // Clients that have not logged in count as idle while the server waits for their body.
             idle.push(if index % 2 == 0 { server.connect(1).await } else { server.send(1, "/", 100, b"x").await });
         }
-        assert_eq!(server.status(1, "/", b"").await, 200);
+        assert_eq!(server.request_status(1, "/", b"").await, 200);
         assert!(is_closed(&mut idle[0]).await);
         other.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        assert_eq!(status(&mut other).await, 200);
+        assert_eq!(read_status_code(&mut other).await, 200);
     })
     .await;
 }
@@ -161,10 +164,13 @@ async fn busy_connections_are_limited_by_address_and_in_total() {
             busy.push(server.send(host, "/wait?alice", 1, b"x").await);
             server.wait_for_memory(|used| used == (REQUEST_BYTES + 2) * count).await;
             if count == CONNECTIONS_PER_ADDRESS {
-                assert_eq!((server.status(1, "/", b"").await, server.status(3, "/", b"").await), (429, 200));
+                assert_eq!(
+                    (server.request_status(1, "/", b"").await, server.request_status(3, "/", b"").await),
+                    (429, 200)
+                );
             }
         }
-        assert_eq!(server.status(3, "/", b"").await, 503);
+        assert_eq!(server.request_status(3, "/", b"").await, 503);
     })
     .await;
 }
@@ -175,12 +181,12 @@ async fn slow_requests_time_out() {
         let mut idle = server.connect(1).await;
         let mut kept_alive = server.connect(1).await;
         kept_alive.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.unwrap();
-        assert_eq!(status(&mut kept_alive).await, 200);
+        assert_eq!(read_status_code(&mut kept_alive).await, 200);
         let mut slow = server.send(1, "/?alice", 100, b"x").await;
         server.wait_for_memory(|used| used > 0).await;
         advance_past(FIRST_REQUEST_TIMEOUT.max(BODY_TIMEOUT)).await;
         assert!(is_closed(&mut idle).await);
-        assert_eq!(status(&mut slow).await, 408);
+        assert_eq!(read_status_code(&mut slow).await, 408);
         advance_past(IDLE_TIMEOUT).await;
         kept_alive.read_to_end(&mut Vec::new()).await.unwrap();
     })
@@ -191,8 +197,11 @@ async fn slow_requests_time_out() {
 async fn unread_response_counts_against_memory_budget_until_write_timeout() {
     with_server(async |server| {
         let mut unread = server.send(1, "/large?alice", 0, b"").await;
-        assert_eq!(status(&mut unread).await, 200);
-        assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
+        assert_eq!(read_status_code(&mut unread).await, 200);
+        assert_eq!(
+            (server.request_status(1, "/?alice", b"").await, server.request_status(1, "/?bob", b"").await),
+            (429, 200)
+        );
         // Advance the clock several times. The kernel may grow the socket buffers, which lets a write succeed and
         // restarts the write timeout.
         for _ in 0..3 {
@@ -207,7 +216,7 @@ async fn unread_response_counts_against_memory_budget_until_write_timeout() {
 async fn unauthenticated_clients_use_no_memory_budget() {
     with_server(async |server| {
         let _waiting = server.send(1, "/", 16 << 10, &[b','; 16_000]).await;
-        assert_eq!(server.status(1, "/", &[b','; 16_000]).await, 200);
+        assert_eq!(server.request_status(1, "/", &[b','; 16_000]).await, 200);
         assert_eq!(server.memory.used_bytes(), 0);
     })
     .await;
@@ -216,10 +225,13 @@ async fn unauthenticated_clients_use_no_memory_budget() {
 #[tokio::test]
 async fn requests_still_running_after_disconnect_count_against_memory_budget() {
     with_server(async |server| {
-        for _ in 0..SHARE / REQUEST_BYTES {
-            assert_eq!(server.status(1, "/detach?alice", b"").await, 202);
+        for _ in 0..MEMORY_BYTES_PER_CLIENT / REQUEST_BYTES {
+            assert_eq!(server.request_status(1, "/detach?alice", b"").await, 202);
         }
-        assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
+        assert_eq!(
+            (server.request_status(1, "/?alice", b"").await, server.request_status(1, "/?bob", b"").await),
+            (429, 200)
+        );
     })
     .await;
 }
@@ -228,12 +240,12 @@ async fn requests_still_running_after_disconnect_count_against_memory_budget() {
 async fn unread_streamed_response_counts_against_its_users_memory_budget() {
     with_server(async |server| {
         let _unread = server.send(1, "/stream?alice", 0, b"").await;
-        server.wait_for_memory(|used| used > SHARE / 2).await;
+        server.wait_for_memory(|used| used > MEMORY_BYTES_PER_CLIENT / 2).await;
         // A second stream would exceed the user's share of the memory budget, so the server aborts it. Otherwise this
         // read would never end.
         drop(server.send(1, "/stream?alice", 0, b"").await.read_to_end(&mut Vec::new()).await);
-        assert!(server.memory.used_bytes() <= SHARE);
-        assert_eq!(server.status(1, "/stream?bob", b"").await, 200);
+        assert!(server.memory.used_bytes() <= MEMORY_BYTES_PER_CLIENT);
+        assert_eq!(server.request_status(1, "/stream?bob", b"").await, 200);
     })
     .await;
 }

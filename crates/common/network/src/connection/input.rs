@@ -66,7 +66,7 @@ pub(crate) struct ReceiveBuffer<P> {
     /// Minimum size of the next read. It grows when recent reads filled the available space.
     read_bytes: usize,
     /// When the first frame in the buffer started to arrive, if it is incomplete.
-    partial_since: Option<Instant>,
+    partial_frame_started_at: Option<Instant>,
     share: RequestReservation,
     hold_progress: MemoryHoldProgress,
 }
@@ -97,14 +97,14 @@ impl<P: Pool> ReceiveBuffer<P> {
             frame_bytes_max,
             last_frame_bytes: 0,
             read_bytes: BUFFER_BYTES,
-            partial_since: None,
+            partial_frame_started_at: None,
             share,
             hold_progress: MemoryHoldProgress::starting_at(Instant::now()),
         }
     }
 
     /// Returns the bytes of a frame returned by [`ReceiveBuffer::next_frame`].
-    pub(crate) fn bytes(&self, frame: Range<usize>) -> &[u8] {
+    pub(crate) fn frame_bytes(&self, frame: Range<usize>) -> &[u8] {
         &self.buffer[frame]
     }
 
@@ -132,7 +132,7 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
         self.start = body_start + bytes;
         self.last_frame_bytes = SIZE_BYTES + bytes;
-        self.partial_since = None;
+        self.partial_frame_started_at = None;
         self.share.on_frame_complete();
         Ok(Some(body_start..self.start))
     }
@@ -170,12 +170,13 @@ impl<P: Pool> ReceiveBuffer<P> {
     /// Returns the deadline for completing the first frame, if one has started to arrive.
     pub(crate) fn frame_deadline(&self, idle_max: Duration) -> Option<Instant> {
         let received = (self.buffer.len() - self.start) as u64;
-        self.partial_since.map(|since| since + idle_max + Duration::from_secs(received / MIN_BYTES_PER_SECOND))
+        self.partial_frame_started_at
+            .map(|since| since + idle_max + Duration::from_secs(received / MIN_BYTES_PER_SECOND))
     }
 
     /// Returns the time at which this connection becomes too slow to keep its request memory while other connections
     /// wait for it. Returns `None` if the connection holds no request memory or is itself waiting for more.
-    pub(crate) fn memory_hold_deadline(&self) -> Option<Instant> {
+    pub(crate) fn slow_peer_deadline(&self) -> Option<Instant> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
         }
@@ -221,7 +222,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
             Poll::Ready(Ok(bytes)) => {
                 self.adapt_read_size(bytes, space);
-                self.partial_since.get_or_insert_with(Instant::now);
+                self.partial_frame_started_at.get_or_insert_with(Instant::now);
                 if self.share.bytes() > 0 {
                     self.hold_progress.received_bytes += bytes as u64;
                     self.hold_progress.last_received_at = Instant::now();
@@ -269,7 +270,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             self.buffer.clear();
             self.start = 0;
             if self.buffer.capacity() == 0 {
-                self.take_buffer(desired);
+                self.acquire_pooled_buffer(desired);
             }
             // Try to grow the buffer without waiting. If the memory is unavailable, read into the existing capacity.
             self.grow(desired, desired, None);
@@ -313,24 +314,26 @@ impl<P: Pool> ReceiveBuffer<P> {
     }
 
     /// Takes a buffer from the pool, falling back to a small one if the memory budget does not allow it.
-    fn take_buffer(&mut self, desired: usize) {
+    fn acquire_pooled_buffer(&mut self, desired: usize) {
         self.buffer = self.pool.acquire(desired);
         let capacity = self.buffer.capacity();
-        if self.charge(capacity, desired, None) == ReserveOutcome::Unavailable {
+        if self.reserve_request_memory(capacity, desired, None) == ReserveOutcome::Unavailable {
             self.buffer = Vec::with_capacity(BUFFER_BYTES);
         }
     }
 
     /// Grows the buffer to `capacity` bytes if the memory budget allows it.
     fn grow(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) {
-        if capacity > self.buffer.capacity() && self.charge(capacity, frame, wait) == ReserveOutcome::Granted {
+        if capacity > self.buffer.capacity()
+            && self.reserve_request_memory(capacity, frame, wait) == ReserveOutcome::Granted
+        {
             self.buffer.reserve_exact(capacity - self.buffer.len());
         }
     }
 
     /// Reserves request memory for the part of `capacity` that exceeds `BUFFER_BYTES`, which every connection may use
     /// without a reservation.
-    fn charge(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
+    fn reserve_request_memory(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
         let bytes = capacity.saturating_sub(BUFFER_BYTES);
         if bytes <= self.share.bytes() {
             return ReserveOutcome::Granted;
@@ -342,7 +345,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             ReserveOutcome::Granted => {
                 // Extend the deadlines, since the connection could not receive while it waited.
                 let starved = self.hold_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
-                self.partial_since = self.partial_since.map(|partial| partial + starved);
+                self.partial_frame_started_at = self.partial_frame_started_at.map(|partial| partial + starved);
                 if had_reservation {
                     self.hold_progress.since += starved;
                     self.hold_progress.last_received_at += starved;

@@ -21,10 +21,10 @@ const MAX_IO_SLICES: usize = 64;
 /// The maximum number of file bytes that a connection sends before it yields. Sending this much takes 0.1 to 0.4 ms.
 /// With 16 MiB slices, other connections are starved. Smaller slices use three times the CPU, because the end of each
 /// slice pushes a TCP segment that wakes the reader (docs/internals/hot-path.md).
-const FILE_SLICE_BYTES: usize = 1024 * 1024;
-/// Like [`FILE_SLICE_BYTES`], for data in this process's memory. The kernel must copy it, which takes several times as long.
+const MAX_FILE_BYTES_BEFORE_YIELD: usize = 1024 * 1024;
+/// Like [`MAX_FILE_BYTES_BEFORE_YIELD`], for data in this process's memory. The kernel must copy it, which takes several times as long.
 /// Slices of 256 KiB more than double the p99 latency of other clients without making tiered storage reads faster.
-const MEMORY_SLICE_BYTES: usize = 32 * 1024;
+const MAX_MEMORY_BYTES_BEFORE_YIELD: usize = 32 * 1024;
 /// The minimum number of in-memory bytes that must remain to be sent for the send to be offloaded to another thread.
 /// Smaller sends are not worth the cost of waking that thread.
 const MIN_OFFLOAD_BYTES: usize = 128 * 1024;
@@ -39,7 +39,7 @@ const MAX_TLS_CHUNK_BYTES: usize = 256 * 1024;
 /// source started at the first byte of a page, that copy would take fifteen times as long on AMD processors.
 const HALF_PAGE_OFFSET: usize = 2048;
 /// Replies with at most this many file bytes are copied into one send.
-const MAX_INLINE_BYTES: usize = 8 * 1024;
+const MAX_INLINE_FILE_BYTES: usize = 8 * 1024;
 
 thread_local! {
     /// Scratch buffer for file data passed to TLS. Used by one connection at a time, and only within one call.
@@ -51,13 +51,13 @@ thread_local! {
 pub(crate) enum SendOutcome {
     /// Nothing was sent: the socket is full, a file range is not in memory, or the queue is empty.
     NoProgress,
-    /// Bytes were sent. `ends_slice` is set if they completed a file slice.
-    Sent { bytes: usize, ends_slice: bool },
+    /// Bytes were sent. `completes_file_slice` is set if they completed a file slice.
+    Sent { bytes: usize, completes_file_slice: bool },
 }
 
 /// The queue of outgoing responses.
 #[derive(Default)]
-pub(crate) struct Output {
+pub(crate) struct SendQueue {
     queue: VecDeque<OutgoingResponse>,
     /// How many in-memory bytes of the first queued response have been sent. `ranges_sent` and `range_bytes_sent` track
     /// the progress through that response's file ranges.
@@ -65,13 +65,13 @@ pub(crate) struct Output {
     ranges_sent: usize,
     range_bytes_sent: usize,
     /// Wire bytes not sent yet.
-    wire_len: usize,
+    unsent_bytes: usize,
     /// Memory used by the queued responses, in bytes.
     memory_bytes: usize,
     pending_prefetch: Option<PrefetchFuture>,
     /// How many file bytes, starting at the next byte to send, are known to be in memory and can be sent without a disk
     /// read.
-    resident_bytes: usize,
+    resident_file_bytes: usize,
     /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
     completed_prefetch: Option<PrefetchFuture>,
     /// How many file bytes to pass to TLS in the next chunk, in addition to [`COPY_BUFFER_BYTES`].
@@ -80,13 +80,13 @@ pub(crate) struct Output {
     offloaded_send: Option<JoinHandle<usize>>,
 }
 
-impl Output {
-    pub(crate) fn wire_len(&self) -> usize {
-        self.wire_len
+impl SendQueue {
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.unsent_bytes
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.wire_len == 0
+        self.unsent_bytes == 0
     }
 
     /// Returns the memory used by queued responses. File ranges use none, and a response counts until it is fully sent.
@@ -101,14 +101,14 @@ impl Output {
         if outgoing.wire_len() == 0 {
             return;
         }
-        let small = !outgoing.files.is_empty() && file_bytes <= MAX_INLINE_BYTES;
+        let small = !outgoing.files.is_empty() && file_bytes <= MAX_INLINE_FILE_BYTES;
         if small
             && are_files_resident(&outgoing, service)
             && let Some(bytes) = inline_file_ranges(&outgoing)
         {
             outgoing = OutgoingResponse::from_bytes(bytes);
         }
-        self.wire_len += outgoing.wire_len();
+        self.unsent_bytes += outgoing.wire_len();
         self.memory_bytes += outgoing.bytes_in_memory();
         self.queue.push_back(outgoing);
     }
@@ -127,9 +127,9 @@ impl Output {
             match sent {
                 Ok(0) => {}
                 Ok(bytes) => {
-                    self.advance_file(bytes);
+                    self.advance_file_bytes(bytes);
                     count_tls_key_usage(transport, bytes)?;
-                    return Ok(SendOutcome::Sent { bytes, ends_slice: true });
+                    return Ok(SendOutcome::Sent { bytes, completes_file_slice: true });
                 }
                 // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
@@ -152,7 +152,7 @@ impl Output {
                     if let Ok(bytes) = sent {
                         self.reset_residency();
                         count_tls_key_usage(transport, bytes)?;
-                        if in_file && bytes == MEMORY_SLICE_BYTES {
+                        if in_file && bytes == MAX_MEMORY_BYTES_BEFORE_YIELD {
                             self.offloaded_send = self.offload_send(transport.socket(), service);
                         }
                     }
@@ -167,7 +167,12 @@ impl Output {
                 },
             };
             match sent {
-                Ok(bytes) => return Ok(SendOutcome::Sent { bytes, ends_slice: in_file && self.resident_bytes == 0 }),
+                Ok(bytes) => {
+                    return Ok(SendOutcome::Sent {
+                        bytes,
+                        completes_file_slice: in_file && self.resident_file_bytes == 0,
+                    });
+                }
                 Err(SendError::SocketFull) => {}
                 Err(SendError::Peer) => return Err(None),
                 Err(SendError::File(reason)) => return Err(Some(reason)),
@@ -216,14 +221,14 @@ impl Output {
     }
 
     fn poll_file_resident(&mut self, service: &impl Service, cx: &mut Context<'_>) -> bool {
-        if self.resident_bytes > 0 {
+        if self.resident_file_bytes > 0 {
             return true;
         }
         let left = self.queue[0].files[self.ranges_sent].len - self.range_bytes_sent;
         if self.pending_prefetch.is_none() {
             let range = &self.queue[0].files[self.ranges_sent];
             let position = range.position + self.range_bytes_sent as u64;
-            let len = (range.len - self.range_bytes_sent).min(FILE_SLICE_BYTES);
+            let len = (range.len - self.range_bytes_sent).min(MAX_FILE_BYTES_BEFORE_YIELD);
             self.pending_prefetch = service.prefetch(&range.file, position, len);
         }
         if let Some(warming) = &mut self.pending_prefetch {
@@ -232,17 +237,17 @@ impl Output {
             }
             self.completed_prefetch = self.pending_prefetch.take();
         }
-        self.resident_bytes = left.min(FILE_SLICE_BYTES);
+        self.resident_file_bytes = left.min(MAX_FILE_BYTES_BEFORE_YIELD);
         true
     }
 
     /// Clears the cached count of file bytes known to be in memory, so that the file is checked again before the next
     /// send.
     fn reset_residency(&mut self) {
-        (self.resident_bytes, self.completed_prefetch) = (0, None);
+        (self.resident_file_bytes, self.completed_prefetch) = (0, None);
     }
 
-    /// Sends through TLS, like [`Output::send_bytes`] and [`Output::send_file`]. Bytes that TLS has accepted count as
+    /// Sends through TLS, like [`SendQueue::send_bytes`] and [`SendQueue::send_file`]. Bytes that TLS has accepted count as
     /// sent.
     fn send_tls(
         &mut self,
@@ -254,7 +259,7 @@ impl Output {
             let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
             let (count, _) = self.gather_io_slices(&mut slices);
             let written = ready!(transport.poll_write(cx, &slices[..count]));
-            return Poll::Ready(written.map_err(socket_error).inspect(|sent| self.advance_bytes(*sent)));
+            return Poll::Ready(written.map_err(socket_error).inspect(|sent| self.advance_memory_bytes(*sent)));
         }
         // Flush before reading the file, because the read would have to be repeated if the socket is full.
         if let Err(error) = ready!(transport.poll_flush(cx)) {
@@ -278,7 +283,7 @@ impl Output {
         }));
         let more = if transport.has_buffered_output() { 0 } else { self.extra_tls_bytes + COPY_BUFFER_BYTES };
         self.extra_tls_bytes = more.min(MAX_TLS_CHUNK_BYTES - COPY_BUFFER_BYTES);
-        Poll::Ready(sent.inspect(|sent| self.advance_file(*sent)))
+        Poll::Ready(sent.inspect(|sent| self.advance_file_bytes(*sent)))
     }
 
     /// Collects buffers up to the next file range. Returns their number and whether a file range follows.
@@ -319,12 +324,12 @@ impl Output {
             sent.map_err(io::Error::from)
         });
         let sent = sent.map_err(socket_error)?;
-        self.advance_bytes(sent);
+        self.advance_memory_bytes(sent);
         Ok(sent)
     }
 
-    fn advance_bytes(&mut self, mut sent: usize) {
-        self.wire_len -= sent;
+    fn advance_memory_bytes(&mut self, mut sent: usize) {
+        self.unsent_bytes -= sent;
         loop {
             let Some(front) = self.queue.front() else { return };
             let end = front.files.get(self.ranges_sent).map_or(front.bytes.len(), |range| range.insert_at);
@@ -349,7 +354,7 @@ impl Output {
         let position = range.position + self.range_bytes_sent as u64;
         let left = range.len - self.range_bytes_sent;
         let by_the_kernel = range.file.with_fd(&mut |fd| {
-            let (mut position, slice) = (position, left.min(FILE_SLICE_BYTES));
+            let (mut position, slice) = (position, left.min(MAX_FILE_BYTES_BEFORE_YIELD));
             stream.try_io(Interest::WRITABLE, || {
                 rustix::fs::sendfile(stream, fd, Some(&mut position), slice).map_err(io::Error::from)
             })
@@ -361,8 +366,8 @@ impl Output {
             };
             match range.file.bytes_in_memory(position) {
                 Some(bytes) => {
-                    let bytes = &bytes[..bytes.len().min(left).min(MEMORY_SLICE_BYTES)];
-                    send(stream, bytes, more(bytes.len()))
+                    let bytes = &bytes[..bytes.len().min(left).min(MAX_MEMORY_BYTES_BEFORE_YIELD)];
+                    send_with_flags(stream, bytes, more(bytes.len()))
                 }
                 None => send_by_copy(stream, &*range.file, position, left, more(COPY_BUFFER_BYTES)),
             }
@@ -375,14 +380,14 @@ impl Output {
             }
             Err(error) => return Err(file_read_error(position, &error)),
         };
-        self.advance_file(sent);
+        self.advance_file_bytes(sent);
         Ok(sent)
     }
 
-    fn advance_file(&mut self, sent: usize) {
-        self.wire_len -= sent;
-        self.resident_bytes = self.resident_bytes.saturating_sub(sent);
-        if self.resident_bytes == 0 {
+    fn advance_file_bytes(&mut self, sent: usize) {
+        self.unsent_bytes -= sent;
+        self.resident_file_bytes = self.resident_file_bytes.saturating_sub(sent);
+        if self.resident_file_bytes == 0 {
             self.completed_prefetch = None;
         }
         self.range_bytes_sent += sent;
@@ -409,7 +414,7 @@ enum SendError {
 /// With kernel TLS, adds `bytes` to the amount of data encrypted with the current key, which must stay below the key's
 /// usage limit.
 fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
-    if let Transport::Kernel(tls) = transport { tls.count(bytes) } else { Ok(()) }
+    if let Transport::Kernel(tls) = transport { tls.record_sent_bytes(bytes) } else { Ok(()) }
 }
 
 fn unexpected_eof_error(position: u64, left: usize) -> SendError {
@@ -438,10 +443,10 @@ fn send_by_copy(
 ) -> io::Result<usize> {
     let mut buffer = vec![0; left.min(COPY_BUFFER_BYTES)];
     let read = file.read_at(position, &mut buffer)?;
-    send(stream, &buffer[..read], more)
+    send_with_flags(stream, &buffer[..read], more)
 }
 
-fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> {
+fn send_with_flags(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> {
     if bytes.is_empty() {
         return Ok(0);
     }
@@ -453,7 +458,7 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
 /// the kernel can process the peer's TCP acknowledgments between system calls.
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
-    for slice in bytes.chunks(MEMORY_SLICE_BYTES) {
+    for slice in bytes.chunks(MAX_MEMORY_BYTES_BEFORE_YIELD) {
         let more = if sent + slice.len() < bytes.len() { SendFlags::MORE } else { SendFlags::empty() };
         let written = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
         sent += written;

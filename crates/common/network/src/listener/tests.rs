@@ -4,7 +4,7 @@ use super::*;
 use crate::quotas::{ConnectionQuotas, QuotaLimits};
 use crate::request_memory::RequestMemory;
 use crate::service::{
-    ConnContext, FileSplice, Observer, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile,
+    ConnContext, ConnectionObserver, FileSplice, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile,
 };
 use crate::shutdown::ShutdownTrigger;
 use std::cell::{Cell, RefCell};
@@ -33,7 +33,7 @@ type PositionedFileRange = (usize, Arc<dyn SendFile>, u64, usize);
 /// - `w`: echo the frame after doing CPU-bound work.
 #[derive(Default)]
 struct ScriptedService {
-    calls: Cell<usize>,
+    call_count: Cell<usize>,
     /// Number of calls for which a later frame was already buffered.
     pipelined_calls: Cell<usize>,
     gate: Rc<Gate>,
@@ -53,14 +53,14 @@ struct ScriptedService {
 /// Blocks futures until it is opened.
 #[derive(Default)]
 struct Gate {
-    opened: Cell<bool>,
+    is_open: Cell<bool>,
     changed: Notify,
     dropped_waiters: Cell<usize>,
 }
 
 impl Gate {
     fn open(&self) {
-        self.opened.set(true);
+        self.is_open.set(true);
         self.changed.notify_waiters();
     }
 
@@ -72,7 +72,7 @@ impl Gate {
             }
         }
         let _count = CountDrop(Rc::clone(&self));
-        while !self.opened.get() {
+        while !self.is_open.get() {
             self.changed.notified().await;
         }
     }
@@ -87,7 +87,7 @@ impl Service for ScriptedService {
     }
 
     fn call(&self, cx: &mut ConnContext<()>, frame: &[u8]) -> Reply {
-        self.calls.set(self.calls.get() + 1);
+        self.call_count.set(self.call_count.get() + 1);
         self.pipelined_calls.set(self.pipelined_calls.get() + usize::from(cx.has_next_frame));
         let echo = OutgoingResponse::from_bytes(with_size_prefix(frame));
         match frame[0] {
@@ -166,7 +166,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
     }
 }
 
-fn options() -> ListenerOptions {
+fn test_listener_options() -> ListenerOptions {
     ListenerOptions::new("TEST", ConnectionQuotas::new(QuotaLimits::default()))
 }
 
@@ -240,7 +240,8 @@ fn tcp_pacing_is_disabled_only_for_local_connections() {
 
 #[test]
 fn reserve_wildcard_binds_ipv6_and_ipv4() {
-    let listener = Listener::reserve_wildcard(0, options()).expect("a free port should be reserved");
+    let listener =
+        Listener::bind_wildcard_without_listening(0, test_listener_options()).expect("a free port should be reserved");
     listener.listen_handle().and_then(ReservedSocket::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
     assert!(bound.ip().is_unspecified());
@@ -252,7 +253,9 @@ fn reserve_wildcard_binds_ipv6_and_ipv4() {
     for address in reached {
         std::net::TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
-    let in_use = Listener::reserve_wildcard(bound.port(), options()).err().expect("the port should already be in use");
+    let in_use = Listener::bind_wildcard_without_listening(bound.port(), test_listener_options())
+        .err()
+        .expect("the port should already be in use");
     assert_eq!(in_use.kind(), io::ErrorKind::AddrInUse);
 }
 
@@ -271,7 +274,7 @@ fn falls_back_to_ipv4_only_if_ipv6_is_unavailable() {
 async fn responses_keep_request_order_when_one_is_delayed() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let bodies: Vec<Vec<u8>> =
             vec![b"e1".into(), b"l2".into(), b"n3".into(), b"e4".into(), b"l5".into(), b"e6".into()];
@@ -280,7 +283,7 @@ async fn responses_keep_request_order_when_one_is_delayed() {
             .await
             .expect("writes");
         assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e1");
-        while service.calls.get() < 6 {
+        while service.call_count.get() < 6 {
             tokio::task::yield_now().await;
         }
         assert!(stream.try_read(&mut [0; 1]).is_err(), "no response should overtake the delayed one");
@@ -295,7 +298,7 @@ async fn responses_keep_request_order_when_one_is_delayed() {
 
 #[tokio::test]
 async fn frame_split_across_reads_at_any_byte_is_reassembled() {
-    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let bytes: Vec<u8> =
             [with_size_prefix(b"e-first"), with_size_prefix(b"e-second-one"), with_size_prefix(b"e3")].concat();
         for split in 0..=bytes.len() {
@@ -322,7 +325,7 @@ async fn frame_split_across_reads_at_any_byte_is_reassembled() {
 
 #[tokio::test]
 async fn frames_larger_than_buffer_are_echoed_intact() {
-    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         for len in [1, 100, 16_379, 16_380, 16_381, 65_536, 300_000, 3_000_000, 5, 70_000] {
             let body: Vec<u8> = std::iter::once(b'e').chain((1..len).map(|i| (i % 251) as u8)).collect();
@@ -345,7 +348,7 @@ async fn frames_larger_than_buffer_are_echoed_intact() {
 /// Covers attack S02 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn invalid_frame_size_closes_only_its_connection() {
-    let options = ListenerOptions { request_bytes_max: 1000, ..options() };
+    let options = ListenerOptions { request_bytes_max: 1000, ..test_listener_options() };
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut good = running.connect().await;
         for size in [0, -1, i32::MIN, 1001, i32::MAX, i32::from_be_bytes(*b"GET ")] {
@@ -366,7 +369,7 @@ async fn invalid_frame_size_closes_only_its_connection() {
 async fn rejected_frame_closes_connection_after_earlier_responses() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream
             .write_all(
@@ -375,14 +378,14 @@ async fn rejected_frame_closes_connection_after_earlier_responses() {
             )
             .await
             .expect("writes");
-        while service.calls.get() < 3 {
+        while service.call_count.get() < 3 {
             tokio::task::yield_now().await;
         }
         gate.open();
         assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l1");
         assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e2");
         assert!(is_closed(&mut stream).await);
-        assert_eq!(service.calls.get(), 3, "no later frame should be handled");
+        assert_eq!(service.call_count.get(), 3, "no later frame should be handled");
     })
     .await;
 }
@@ -390,17 +393,17 @@ async fn rejected_frame_closes_connection_after_earlier_responses() {
 #[tokio::test]
 async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
     let service = Rc::new(ScriptedService::default());
-    let options = options();
+    let options = test_listener_options();
     let quotas = Arc::clone(&options.quotas);
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[with_size_prefix(b"l1"), with_size_prefix(b"l2")].concat()).await.expect("writes");
-        while service.calls.get() < 2 {
+        while service.call_count.get() < 2 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(quotas.total(), 1);
+        assert_eq!(quotas.connection_count(), 1);
         drop(stream);
-        while service.gate.dropped_waiters.get() < 2 || quotas.total() > 0 {
+        while service.gate.dropped_waiters.get() < 2 || quotas.connection_count() > 0 {
             tokio::task::yield_now().await;
         }
     })
@@ -411,11 +414,11 @@ async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
 async fn shutdown_finishes_only_requests_already_in_flight() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let mut idle = running.connect().await;
         stream.write_all(&with_size_prefix(b"l1")).await.expect("writes");
-        while service.calls.get() < 1 {
+        while service.call_count.get() < 1 {
             tokio::task::yield_now().await;
         }
         running.shutdown_trigger.start(Duration::from_secs(5));
@@ -425,7 +428,7 @@ async fn shutdown_finishes_only_requests_already_in_flight() {
         assert_eq!(read_frame(&mut stream).await.expect("the in-flight response should arrive"), b"l1");
         assert!(is_closed(&mut stream).await);
         running.join_handle.await.expect("the task should not panic");
-        assert_eq!(service.calls.get(), 1);
+        assert_eq!(service.call_count.get(), 1);
     })
     .await;
 }
@@ -433,10 +436,10 @@ async fn shutdown_finishes_only_requests_already_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn shutdown_drops_unfinished_responses_when_grace_period_ends() {
     let service = Rc::new(ScriptedService::default());
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&with_size_prefix(b"l1")).await.expect("writes");
-        while service.calls.get() < 1 {
+        while service.call_count.get() < 1 {
             tokio::task::yield_now().await;
         }
         let started = tokio::time::Instant::now();

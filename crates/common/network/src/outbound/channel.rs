@@ -9,7 +9,7 @@ mod relay;
 mod task;
 mod versions;
 
-use crate::outbound::channel::task::{Command, Completion, State, Task};
+use crate::outbound::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
 use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::peers::{Address, PeerTransport};
 use crate::transport::Transport;
@@ -91,7 +91,7 @@ pub enum ChannelError {
         /// The underlying error message.
         reason: String,
         /// Whether the connection was refused, which means that nothing listens on the port.
-        is_refused: bool,
+        is_connection_refused: bool,
     },
     /// The request timed out, and the channel is closed.
     #[error("{address} did not respond to {api} within {millis} ms")]
@@ -153,15 +153,15 @@ pub enum ChannelError {
 /// One connection to a broker. Cheap to clone; the connection closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Channel {
-    shared: Arc<Shared>,
+    shared: Arc<SharedChannelState>,
 }
 
-struct Shared {
+struct SharedChannelState {
     address: SocketAddr,
     options: ChannelOptions,
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<SendCommand>,
     correlation: AtomicI32,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
     supported_apis: OnceLock<versions::SupportedApis>,
     /// When the SASL session expires (KIP-368). The client then opens a new connection.
     session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
@@ -184,11 +184,15 @@ impl Channel {
     ///
     /// Fails if the name does not resolve, the connection is refused, or the broker does not respond to ApiVersions.
     pub fn connect(address: &str, options: ChannelOptions) -> ChannelFuture<'_, Channel> {
-        Box::pin(Channel::open(address, options))
+        Box::pin(Channel::connect_and_authenticate(address, options))
     }
 
-    async fn open(address: &str, options: ChannelOptions) -> Result<Channel, ChannelError> {
-        let failed = |reason: String| ChannelError::Connect { address: address.to_owned(), reason, is_refused: false };
+    async fn connect_and_authenticate(address: &str, options: ChannelOptions) -> Result<Channel, ChannelError> {
+        let failed = |reason: String| ChannelError::Connect {
+            address: address.to_owned(),
+            reason,
+            is_connection_refused: false,
+        };
         if let Some(peers) = options.peer_transport.clone() {
             let channel =
                 Channel::from_peer_transport(peers, address, options).ok_or_else(|| failed("no address".to_owned()))?;
@@ -200,7 +204,7 @@ impl Channel {
             .map_err(|error| ChannelError::Connect {
                 address: address.to_owned(),
                 reason: error.to_string(),
-                is_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
+                is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
             })?;
         let security = options.security.clone();
         let transport = match &security {
@@ -244,21 +248,29 @@ impl Channel {
         let socket_address: SocketAddr = address.parse().ok()?;
         let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
-        let state = Arc::new(State::default());
-        tokio::spawn(relay::run(receiver, peers, to, Arc::clone(&state), options.request_timeout));
+        let state = Arc::new(ConnectionState::default());
+        tokio::spawn(relay::relay_requests(receiver, peers, to, Arc::clone(&state), options.request_timeout));
         Some(Channel::new(socket_address, options, commands, state))
     }
 
     fn new(
         address: SocketAddr,
         options: ChannelOptions,
-        commands: mpsc::Sender<Command>,
-        state: Arc<State>,
+        commands: mpsc::Sender<SendCommand>,
+        state: Arc<ConnectionState>,
     ) -> Channel {
         let correlation = AtomicI32::new(0);
         let (supported_apis, session_end) = Default::default();
         Channel {
-            shared: Arc::new(Shared { address, options, commands, correlation, state, supported_apis, session_end }),
+            shared: Arc::new(SharedChannelState {
+                address,
+                options,
+                commands,
+                correlation,
+                state,
+                supported_apis,
+                session_end,
+            }),
         }
     }
 
@@ -266,8 +278,8 @@ impl Channel {
         transport.socket().set_nodelay(true)?;
         let address = transport.socket().peer_addr()?;
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
-        let state = Arc::new(State::default());
-        let task = Task::new(transport, receiver, Arc::clone(&state), &options);
+        let state = Arc::new(ConnectionState::default());
+        let task = ConnectionTask::new(transport, receiver, Arc::clone(&state), &options);
         tokio::spawn(task.run());
         Ok(Channel::new(address, options, commands, state))
     }
@@ -311,7 +323,7 @@ impl Channel {
     /// # Errors
     ///
     /// Returns [`ChannelError::UnsupportedVersion`] if there is none.
-    pub fn negotiate<R: Request>(&self, requested: RangeInclusive<i16>) -> Result<i16, ChannelError> {
+    pub fn negotiate_version<R: Request>(&self, requested: RangeInclusive<i16>) -> Result<i16, ChannelError> {
         let ours = R::KEY.stable_versions().unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
         let (low, high) = (*ours.start().max(requested.start()), *ours.end().min(requested.end()));
         let theirs = self.broker_versions(R::KEY);
@@ -350,7 +362,7 @@ impl Channel {
         version: i16,
         timeout: Duration,
     ) -> Result<ResponseFrame<R>, ChannelError> {
-        let body = self.send_frame(self.frame(R::KEY, request, version)?, timeout).await?;
+        let body = self.send_frame(self.encode_frame(R::KEY, request, version)?, timeout).await?;
         Ok(ResponseFrame { body, version, request: PhantomData })
     }
 
@@ -364,14 +376,14 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn start<R: Request + Encode>(
+    pub async fn start_request<R: Request + Encode>(
         &self,
         request: &R,
         version: i16,
         timeout: Duration,
     ) -> Result<InFlight<R>, ChannelError> {
         Ok(InFlight {
-            raw: self.start_frame(self.frame(R::KEY, request, version)?, timeout).await?,
+            raw: self.start_frame(self.encode_frame(R::KEY, request, version)?, timeout).await?,
             request: PhantomData,
         })
     }
@@ -381,20 +393,20 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn start_encoded(
+    pub async fn start_encoded_request(
         &self,
         key: ApiKey,
         version: i16,
         body: &[u8],
         timeout: Duration,
     ) -> Result<RawInFlight, ChannelError> {
-        self.start_frame(self.frame(key, &EncodedBody(body), version)?, timeout).await
+        self.start_frame(self.encode_frame(key, &EncodedBody(body), version)?, timeout).await
     }
 
     async fn start_frame(&self, frame: Frame, timeout: Duration) -> Result<RawInFlight, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
-        self.enqueue(frame, Completion::OnResponse(reply)).await?;
+        self.enqueue(frame, CompletionSender::OnResponse(reply)).await?;
         let deadline = tokio::time::Instant::now() + timeout;
         Ok(RawInFlight { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
@@ -407,11 +419,11 @@ impl Channel {
     /// See [`ChannelError`].
     pub async fn send_one_way<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
         let (written, is_written) = oneshot::channel();
-        self.enqueue(self.frame(R::KEY, request, version)?, Completion::OnWrite(written)).await?;
+        self.enqueue(self.encode_frame(R::KEY, request, version)?, CompletionSender::OnWrite(written)).await?;
         is_written.await.map_err(|_| self.closed_error())
     }
 
-    fn frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<Frame, ChannelError> {
+    fn encode_frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<Frame, ChannelError> {
         let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let client_id = Some(self.shared.options.client_id.as_str());
         let bytes = frame::encode_request(key, version, correlation_id, client_id, body)
@@ -419,8 +431,8 @@ impl Channel {
         Ok(Frame { key, version, correlation_id, bytes })
     }
 
-    async fn enqueue(&self, frame: Frame, completion: Completion) -> Result<(), ChannelError> {
-        let command = Command { frame: frame.bytes, correlation_id: frame.correlation_id, completion };
+    async fn enqueue(&self, frame: Frame, completion: CompletionSender) -> Result<(), ChannelError> {
+        let command = SendCommand { frame: frame.bytes, correlation_id: frame.correlation_id, completion };
         self.shared.commands.send(command).await.map_err(|_| self.closed_error())
     }
 

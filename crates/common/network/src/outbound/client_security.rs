@@ -25,7 +25,7 @@ use types::{ConfigError, ErrorCode};
 const SESSION_SHARE: f64 = 0.85;
 /// How long a login waits for a new OAuth token before it falls back to the previous token, if that is still valid.
 /// This is much shorter than a broker's session timeout.
-const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+const TOKEN_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
@@ -34,18 +34,18 @@ pub struct ClientSecurity(ArcSwap<SecuritySettings>);
 #[derive(Debug)]
 struct SecuritySettings {
     tls: Option<TlsClient>,
-    login: Option<Login>,
+    login: Option<SaslLogin>,
 }
 
 #[derive(Debug)]
-struct Login {
+struct SaslLogin {
     mechanism: Mechanism,
-    credentials: Source,
+    credentials: CredentialSource,
 }
 
 /// The source of a login's credentials.
 #[derive(Debug)]
-enum Source {
+enum CredentialSource {
     /// The configuration.
     Static(Credentials),
     /// A token file that is renewed externally.
@@ -68,9 +68,10 @@ impl TokenEndpoint {
     /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
     /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
     async fn token(&self) -> Result<Secret, String> {
-        let last = self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
+        let last =
+            self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
         let Some((last, _)) = last else { return self.fetch().await };
-        let fetched = tokio::time::timeout(REFRESH_TIMEOUT, self.fetch()).await;
+        let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch()).await;
         Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
     }
 
@@ -97,12 +98,12 @@ impl ClientSecurity {
     ///
     /// Fails if a config is invalid or missing. The message names it and the accepted values.
     pub fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        ClientSecurity::read_with_login(get_config, &|| Login::read(get_config))
+        ClientSecurity::from_properties_with_sasl(get_config, &|| SaslLogin::read(get_config))
     }
 
-    fn read_with_login(
+    fn from_properties_with_sasl(
         get_config: &dyn Fn(&str) -> Option<String>,
-        login: &dyn Fn() -> Result<Login, ConfigError>,
+        login: &dyn Fn() -> Result<SaslLogin, ConfigError>,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let protocol = get_config("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
@@ -188,18 +189,19 @@ impl UserLoginConfig {
     ///
     /// See [`ClientSecurity::read`].
     pub fn for_credentials(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Static(credentials.clone()) });
-        ClientSecurity::read_with_login(&*self.value, &login)
+        let login =
+            || Ok(SaslLogin { mechanism: self.mechanism, credentials: CredentialSource::Static(credentials.clone()) });
+        ClientSecurity::from_properties_with_sasl(&*self.value, &login)
     }
 }
 
-impl Login {
-    fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Login, ConfigError> {
+impl SaslLogin {
+    fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
         let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(mechanism.trim()).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
         let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
         if mechanism == Mechanism::OauthBearer {
-            return Ok(Login { mechanism, credentials: token_source(get_config, jaas.as_deref())? });
+            return Ok(SaslLogin { mechanism, credentials: token_source(get_config, jaas.as_deref())? });
         }
         let jaas = jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
         let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
@@ -211,7 +213,10 @@ impl Login {
         };
         let (user, password) = (option("username")?, Secret::new(option("password")?));
         let is_token = module.option("tokenauth").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
-        Ok(Login { mechanism, credentials: Source::Static(Credentials::Password { user, password, is_token }) })
+        Ok(SaslLogin {
+            mechanism,
+            credentials: CredentialSource::Static(Credentials::Password { user, password, is_token }),
+        })
     }
 
     async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
@@ -221,14 +226,14 @@ impl Login {
         };
         let read;
         let credentials = match &self.credentials {
-            Source::Static(credentials) => credentials,
-            Source::TokenFile(path) => {
+            CredentialSource::Static(credentials) => credentials,
+            CredentialSource::TokenFile(path) => {
                 let token = std::fs::read_to_string(path);
                 let token = token.map_err(|error| auth_failed(format!("cannot read {}: {error}", path.display())))?;
                 read = Credentials::Bearer(Secret::new(token.trim()));
                 &read
             }
-            Source::Endpoint(endpoint) => {
+            CredentialSource::Endpoint(endpoint) => {
                 read = Credentials::Bearer(endpoint.token().await.map_err(auth_failed)?);
                 &read
             }
@@ -236,7 +241,7 @@ impl Login {
         let mut login =
             SaslClient::new(self.mechanism, credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
         self.choose_mechanism(channel).await?;
-        let version = channel.negotiate::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
+        let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
         let mut message = login.first_message();
         loop {
             let request =
@@ -260,7 +265,7 @@ impl Login {
     async fn choose_mechanism(&self, channel: &Channel) -> Result<(), ChannelError> {
         // Require SaslHandshake version 1 or later, because after version 0 the SASL messages are not wrapped in Kafka
         // requests. Every broker since Kafka 1.0 supports version 1.
-        let version = channel.negotiate::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
+        let version = channel.negotiate_version::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
         let mechanism = Cow::Borrowed(self.mechanism.name());
         let frame = channel.send(&SaslHandshakeRequest { mechanism }, version).await?;
         let response = frame.decode()?;
@@ -280,10 +285,13 @@ impl Login {
 }
 
 /// Reads the OAuth token source from a client's configs.
-fn token_source(get_config: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, ConfigError> {
+fn token_source(
+    get_config: &dyn Fn(&str) -> Option<String>,
+    jaas: Option<&str>,
+) -> Result<CredentialSource, ConfigError> {
     let url = get_config("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
-        return Ok(Source::TokenFile(path.into()));
+        return Ok(CredentialSource::TokenFile(path.into()));
     }
     if !url.starts_with("https://") {
         return Err(
@@ -308,7 +316,13 @@ fn token_source(get_config: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>)
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
     let mut form = form_urlencoded::Serializer::new(String::new());
     let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
-    Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, cached_token: Mutex::default() })))
+    Ok(CredentialSource::Endpoint(Box::new(TokenEndpoint {
+        url,
+        tls,
+        authorization,
+        body,
+        cached_token: Mutex::default(),
+    })))
 }
 
 fn error_name(code: i16) -> &'static str {
@@ -340,7 +354,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 mod tests {
     use super::ClientSecurity;
 
-    fn read(configs: &[(&str, &str)]) -> Result<bool, String> {
+    fn is_security_configured(configs: &[(&str, &str)]) -> Result<bool, String> {
         let get_config = |name: &str| {
             configs.iter().find(|(known, _)| *known == name).map(|(_, get_config)| (*get_config).to_owned())
         };
@@ -349,12 +363,12 @@ mod tests {
 
     #[test]
     fn parses_kafka_client_security_configs() {
-        assert_eq!(read(&[]), Ok(false));
+        assert_eq!(is_security_configured(&[]), Ok(false));
         let jaas =
             "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"s3cret\";";
         let scram =
             [("security.protocol", "sasl_plaintext"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", jaas)];
-        assert_eq!(read(&scram), Ok(true));
+        assert_eq!(is_security_configured(&scram), Ok(true));
         for (configs, reason) in [
             (vec![("security.protocol", "TLS")], "expected PLAINTEXT, SSL"),
             (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not supported"),
@@ -372,7 +386,7 @@ mod tests {
                 "client.id",
             ),
         ] {
-            let message = read(&configs).expect_err("the config should be rejected");
+            let message = is_security_configured(&configs).expect_err("the config should be rejected");
             assert!(message.contains(reason), "{message}");
         }
     }

@@ -184,7 +184,7 @@ fn disconnected(reason: impl fmt::Display) -> PeerError {
     PeerError::Disconnected(reason.to_string())
 }
 
-struct Command {
+struct QueuedPeerRequest {
     request: PeerRequest,
     on_response: ResponseCallback,
 }
@@ -193,7 +193,7 @@ struct Command {
 pub struct SocketPeerTransport {
     runtime: Arc<OnceLock<Runtime>>,
     options: ChannelOptions,
-    nodes: Mutex<BTreeMap<Address, mpsc::Sender<Command>>>,
+    nodes: Mutex<BTreeMap<Address, mpsc::Sender<QueuedPeerRequest>>>,
 }
 
 impl fmt::Debug for SocketPeerTransport {
@@ -260,7 +260,7 @@ impl SocketPeerTransport {
         &self.runtime.get_or_init(start_runtime).handle
     }
 
-    fn sender(&self, to: &Address) -> mpsc::Sender<Command> {
+    fn request_sender_for(&self, to: &Address) -> mpsc::Sender<QueuedPeerRequest> {
         let mut nodes = self.nodes.lock();
         if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
             return known.clone();
@@ -274,7 +274,7 @@ impl SocketPeerTransport {
 
 impl PeerTransport for SocketPeerTransport {
     fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
-        let result = self.sender(to).try_send(Command { request, on_response });
+        let result = self.request_sender_for(to).try_send(QueuedPeerRequest { request, on_response });
         if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = result {
             (command.on_response)(Err(PeerError::Disconnected(format!(
                 "{MAX_QUEUED_REQUESTS} requests are already queued for {to}"
@@ -283,7 +283,7 @@ impl PeerTransport for SocketPeerTransport {
     }
 
     fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
-        let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), on_exit));
+        let task = self.runtime().spawn(watch_for_peer_exit(address.to_string(), self.options.clone(), on_exit));
         Box::new(WatchTaskGuard(task.abort_handle()))
     }
 
@@ -302,9 +302,9 @@ impl Drop for WatchTaskGuard {
 
 /// The unsent requests to one node.
 struct RequestQueue {
-    commands: mpsc::Receiver<Command>,
+    commands: mpsc::Receiver<QueuedPeerRequest>,
     /// The oldest requests with their deadlines, at most [`MAX_QUEUED_REQUESTS`].
-    queued: VecDeque<(Instant, Command)>,
+    queued: VecDeque<(Instant, QueuedPeerRequest)>,
 }
 
 impl RequestQueue {
@@ -339,7 +339,7 @@ impl RequestQueue {
 }
 
 /// Sends the requests to one node over one connection, reconnecting when it closes.
-async fn run_connection(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
+async fn run_connection(address: String, options: ChannelOptions, commands: mpsc::Receiver<QueuedPeerRequest>) {
     let mut channel: Option<Channel> = None;
     let mut logged_at: Option<Instant> = None;
     let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
@@ -350,7 +350,7 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
         };
         if let Err(error) = &open
             && options.security.is_some()
-            && !matches!(error, ChannelError::Connect { is_refused: true, .. })
+            && !matches!(error, ChannelError::Connect { is_connection_refused: true, .. })
             && logged_at.is_none_or(|logged_at| logged_at.elapsed() > REJECTION_LOG_INTERVAL)
         {
             // Log the failure here. A wrong certificate or password prevents the cluster from starting, and no other
@@ -359,7 +359,7 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
             logged_at = Some(Instant::now());
         }
         channel = open.as_ref().ok().cloned();
-        let Some((_, Command { request, on_response })) = waiting.queued.pop_front() else { continue };
+        let Some((_, QueuedPeerRequest { request, on_response })) = waiting.queued.pop_front() else { continue };
         let send_result = match open {
             Ok(open) => start_request(&open, &request).await,
             Err(error) => Err(error),
@@ -392,14 +392,14 @@ async fn start_request(
             client_versions: format!("version {version}"),
         });
     }
-    channel.start_encoded(*key, *version, body, *timeout).await
+    channel.start_encoded_request(*key, *version, body, *timeout).await
 }
 
 /// Converts a connection error to a peer error. If the connection was closed, first tries to reconnect, because only a
 /// refused connection shows that the peer's process has exited.
 async fn peer_error(address: &str, error: ChannelError) -> PeerError {
     match error {
-        ChannelError::Connect { is_refused: true, .. } => PeerError::PeerExited,
+        ChannelError::Connect { is_connection_refused: true, .. } => PeerError::PeerExited,
         ChannelError::Timeout { .. } => PeerError::TimedOut,
         ChannelError::Closed { .. } if is_connection_refused(address).await => PeerError::PeerExited,
         error => PeerError::Disconnected(error.to_string()),
@@ -412,7 +412,7 @@ async fn is_connection_refused(address: &str) -> bool {
 }
 
 /// Keeps an idle connection to a peer. When it closes, reconnects; a refused connection means that the peer has exited.
-async fn watch(address: String, options: ChannelOptions, on_exit: PeerExitCallback) {
+async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: PeerExitCallback) {
     let mut has_listened = false;
     let (mut since, mut attempts) = (Instant::now(), 0);
     loop {
@@ -429,7 +429,7 @@ async fn watch(address: String, options: ChannelOptions, on_exit: PeerExitCallba
                     channel.wait_closed().await;
                     continue;
                 }
-                Err(ChannelError::Connect { is_refused: true, .. }) => on_exit(has_listened),
+                Err(ChannelError::Connect { is_connection_refused: true, .. }) => on_exit(has_listened),
                 Err(_) => {}
             }
             tokio::time::sleep(WATCH_BACKOFF).await;

@@ -42,5 +42,5 @@ async fn connection_waits_for_slot_at_max_connections() {
     assert!(std::future::poll_fn(|cx| std::task::Poll::Ready(second.as_mut().poll(cx).is_pending())).await);
     drop(first);
     assert!(second.await.is_some());
-    assert_eq!(quotas.total(), 0);
+    assert_eq!(quotas.connection_count(), 0);
 }

@@ -14,7 +14,7 @@ impl Wake for FlagWaker {
 }
 
 impl FlagWaker {
-    fn take(&self) -> bool {
+    fn take_woken(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
@@ -56,14 +56,14 @@ fn waiters_are_served_in_arrival_order() {
     );
     assert!(first.share.is_waiting() && holder.share.has_waiters());
     holder.share.shrink(0);
-    assert!(first.flag.take() && !second.flag.take());
+    assert!(first.flag.take_woken() && !second.flag.take_woken());
     assert_eq!(
         second.grow(20),
         ReserveOutcome::Unavailable,
         "a later waiter should not go first, even though memory is free"
     );
     assert_eq!(first.grow(40), ReserveOutcome::Granted);
-    assert!(second.flag.take());
+    assert!(second.flag.take_woken());
     assert_eq!(second.grow(20), ReserveOutcome::Granted);
     assert_eq!((memory.used_bytes(), memory.waiter_count()), (60, 0));
 }
@@ -80,8 +80,8 @@ fn small_frame_has_priority_over_large_ones() {
     assert_eq!(small.grow(5), ReserveOutcome::Granted);
     assert_eq!(small.grow(20), ReserveOutcome::Unavailable);
     holder.share.shrink(0);
-    large.flag.take();
-    assert!(small.flag.take());
+    large.flag.take_woken();
+    assert!(small.flag.take_woken());
     assert_eq!((small.grow(20), large.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
 }
 
@@ -97,7 +97,7 @@ fn one_connection_may_exceed_memory_limit_when_all_others_holding_memory_wait() 
         "the limit should hold while another connection can still finish"
     );
     assert_eq!(other.grow(60), ReserveOutcome::Unavailable);
-    assert!(one.flag.take());
+    assert!(one.flag.take_woken());
     assert_eq!(
         (one.grow(60), one.grow(400)),
         (ReserveOutcome::Granted, ReserveOutcome::Granted),
@@ -105,9 +105,9 @@ fn one_connection_may_exceed_memory_limit_when_all_others_holding_memory_wait() 
     );
     assert_eq!(other.grow(60), ReserveOutcome::Unavailable, "only one connection at a time may exceed the limit");
     one.share.on_frame_complete();
-    other.flag.take();
+    other.flag.take_woken();
     one.share.shrink(0);
-    assert!(other.flag.take());
+    assert!(other.flag.take_woken());
     assert_eq!((other.grow(60), memory.used_bytes()), (ReserveOutcome::Granted, 60));
 }
 
@@ -123,7 +123,7 @@ fn dropped_reservation_releases_memory_and_queue_position() {
         (ReserveOutcome::Granted, ReserveOutcome::Unavailable, ReserveOutcome::Unavailable)
     );
     drop(first);
-    assert!(second.flag.take());
+    assert!(second.flag.take_woken());
     assert_eq!((second.grow(10), memory.used_bytes(), memory.waiter_count()), (ReserveOutcome::Granted, 100, 0));
     drop((holder, second));
     assert_eq!((memory.used_bytes(), memory.state.lock().active), (0, 0));
@@ -135,11 +135,11 @@ fn dropped_reservation_releases_memory_and_queue_position() {
 #[test]
 fn every_frame_completes_with_memory_limit_exceeded_by_at_most_one_frame() {
     const FRAME_MAX: usize = 4 << 20;
-    const LIMIT: usize = 6 << 20;
+    const MEMORY_LIMIT_BYTES: usize = 6 << 20;
     let mut beyond = 0;
     for seed in 0..200 {
         let mut rng = SeededRng::new(seed);
-        let memory = RequestMemory::new(LIMIT);
+        let memory = RequestMemory::new(MEMORY_LIMIT_BYTES);
         let mut connections: Vec<_> = (0..20).map(|_| FakeConnection::new(&memory, 0)).collect();
         let mut frames_left = [3; 20];
         let mut ready: Vec<usize> = (0..20).collect();
@@ -161,9 +161,14 @@ fn every_frame_completes_with_memory_limit_exceeded_by_at_most_one_frame() {
                     ready.push(at);
                 }
             }
-            assert!(memory.used_bytes() <= LIMIT + FRAME_MAX, "seed {seed}: {} bytes", memory.used_bytes());
+            assert!(
+                memory.used_bytes() <= MEMORY_LIMIT_BYTES + FRAME_MAX,
+                "seed {seed}: {} bytes",
+                memory.used_bytes()
+            );
             beyond = beyond.max(memory.used_bytes());
-            let woken = (0..20).filter(|at| connections[*at].flag.take() && !ready.contains(at)).collect::<Vec<_>>();
+            let woken =
+                (0..20).filter(|at| connections[*at].flag.take_woken() && !ready.contains(at)).collect::<Vec<_>>();
             ready.extend(woken.into_iter().filter(|at| frames_left[*at] > 0));
         }
         assert_eq!(
@@ -174,5 +179,5 @@ fn every_frame_completes_with_memory_limit_exceeded_by_at_most_one_frame() {
         );
         assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     }
-    assert!(beyond > LIMIT, "the test never exercised exceeding the limit");
+    assert!(beyond > MEMORY_LIMIT_BYTES, "the test never exercised exceeding the limit");
 }

@@ -16,7 +16,7 @@ async fn sleep_for(time: Duration) {
 }
 
 /// Returns how long a wait takes to time out.
-async fn wait(timers: &TimerPool, time: Duration) -> Duration {
+async fn measure_timeout(timers: &TimerPool, time: Duration) -> Duration {
     let start = Instant::now();
     assert_eq!(timers.timeout(time, pending::<()>()).await, None);
     start.elapsed()
@@ -26,10 +26,10 @@ async fn wait(timers: &TimerPool, time: Duration) -> Duration {
 async fn wait_times_out_at_its_own_deadline_with_reused_timer() {
     let timers = TimerPool::default();
     for time in [SECOND, 3 * SECOND, 30 * SECOND, SECOND / 2, SECOND, Duration::ZERO, SECOND] {
-        assert_eq!(wait(&timers, time).await, time);
+        assert_eq!(measure_timeout(&timers, time).await, time);
         // Reuse a timer that is still running, with a deadline that is later or earlier than the wait's.
         assert_eq!(timers.timeout(10 * SECOND, sleep_for(SECOND)).await, Some(()));
-        assert_eq!(wait(&timers, time).await, time);
+        assert_eq!(measure_timeout(&timers, time).await, time);
     }
     assert_eq!(idle_count(&timers), 1, "each wait should reuse the same timer");
 }

@@ -38,7 +38,7 @@ pub type TlsSocket = TlsStream<ReadAheadSocket>;
 /// TLS settings and the rustls config built from them, which is rebuilt when the files change.
 struct ReloadableTlsConfig<C> {
     settings: TlsSettings,
-    build: fn(&TlsSettings) -> Result<C, ConfigError>,
+    build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
     /// The state of the files when they were last read.
     file_states: Mutex<Vec<FileState>>,
@@ -54,26 +54,29 @@ impl<C> fmt::Debug for ReloadableTlsConfig<C> {
 }
 
 impl<C> ReloadableTlsConfig<C> {
-    fn new(settings: TlsSettings, build: fn(&TlsSettings) -> Result<C, ConfigError>) -> Result<Self, ConfigError> {
-        let file_states = Mutex::new(states(&settings));
-        let config = ArcSwap::from_pointee(build(&settings)?);
-        Ok(Self { settings, build, config, file_states })
+    fn new(
+        settings: TlsSettings,
+        build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
+    ) -> Result<Self, ConfigError> {
+        let file_states = Mutex::new(read_file_states(&settings));
+        let config = ArcSwap::from_pointee(build_config(&settings)?);
+        Ok(Self { settings, build_config, config, file_states })
     }
 
     /// Reloads the files if any has changed.
     fn reload_if_changed(&self) {
-        let now = states(&self.settings);
+        let now = read_file_states(&self.settings);
         let mut seen = self.file_states.lock();
         if *seen == now {
             return;
         }
-        match (self.build)(&self.settings) {
+        match (self.build_config)(&self.settings) {
             Ok(config) => {
                 self.config.store(Arc::new(config));
-                tracing::info!(files = %format_paths(&now), "reloaded TLS files; new connections will use them");
+                tracing::info!(store_paths = %format_paths(&now), "reloaded TLS files; new connections will use them");
             }
             Err(reason) => {
-                tracing::error!(files = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
+                tracing::error!(store_paths = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
             }
         }
         // Record the new file state even if loading fails. A file that is only partly written now will change again,
@@ -82,12 +85,12 @@ impl<C> ReloadableTlsConfig<C> {
     }
 }
 
-fn states(settings: &TlsSettings) -> Vec<FileState> {
+fn read_file_states(settings: &TlsSettings) -> Vec<FileState> {
     let state = |path: &PathBuf| {
         let found = std::fs::metadata(path).ok();
         (path.clone(), found.and_then(|found| Some((found.len(), found.modified().ok()?))))
     };
-    settings.files().map(state).collect()
+    settings.store_paths().map(state).collect()
 }
 
 fn format_paths(files: &[FileState]) -> String {
@@ -96,7 +99,7 @@ fn format_paths(files: &[FileState]) -> String {
 
 /// The TLS configuration of a listener.
 #[derive(Debug)]
-pub struct TlsServer(ArcSwap<ReloadableTlsConfig<settings::Server>>);
+pub struct TlsServer(ArcSwap<ReloadableTlsConfig<settings::ServerConfigsByCurve>>);
 
 impl TlsServer {
     /// Loads the keystore and truststore.
@@ -105,7 +108,7 @@ impl TlsServer {
     ///
     /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Arc<Self>, ConfigError> {
-        ReloadableTlsConfig::new(settings, settings::server)
+        ReloadableTlsConfig::new(settings, settings::build_server_configs)
             .map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
     }
 
@@ -174,7 +177,7 @@ impl TlsClient {
     ///
     /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
-        ReloadableTlsConfig::new(settings, settings::client).map(Self)
+        ReloadableTlsConfig::new(settings, settings::build_client_config).map(Self)
     }
 
     /// Reloads the files if any has changed.

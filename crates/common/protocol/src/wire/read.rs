@@ -29,9 +29,9 @@ pub enum DecodeError {
     /// More bytes are needed than are left.
     Truncated {
         /// Bytes that the next field needs.
-        needed: usize,
+        needed_bytes: usize,
         /// Bytes that are left.
-        remaining: usize,
+        remaining_bytes: usize,
     },
     /// A length below -1, or -1 where the version allows no null.
     InvalidLength(i64),
@@ -58,8 +58,8 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DecodeError::Truncated { needed, remaining } => {
-                write!(f, "truncated input: need {needed} bytes, but only {remaining} remain")
+            DecodeError::Truncated { needed_bytes, remaining_bytes } => {
+                write!(f, "truncated input: need {needed_bytes} bytes, but only {remaining_bytes} remain")
             }
             DecodeError::InvalidLength(length) => write!(f, "{length} is not a valid length here"),
             DecodeError::TooManyElements(n) => {
@@ -133,7 +133,7 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(head)
             }
-            None => Err(DecodeError::Truncated { needed: len, remaining: self.rest.len() }),
+            None => Err(DecodeError::Truncated { needed_bytes: len, remaining_bytes: self.rest.len() }),
         }
     }
 
@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(*chunk)
             }
-            None => Err(DecodeError::Truncated { needed: N, remaining: self.rest.len() }),
+            None => Err(DecodeError::Truncated { needed_bytes: N, remaining_bytes: self.rest.len() }),
         }
     }
 
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the length prefix of bytes or an array. Returns `None` for null.
     #[inline]
-    fn length(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
+    fn read_length_prefix(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         if compact {
             let plus_one = self.uvarint()?;
             return Ok(plus_one.checked_sub(1).map(|len| len as usize));
@@ -219,7 +219,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn nullable_string(&mut self, compact: bool) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let len = if compact {
-            self.length(true)?
+            self.read_length_prefix(true)?
         } else {
             let len = self.i16()?;
             match len {
@@ -252,7 +252,7 @@ impl<'a> Reader<'a> {
     /// Fails if the length is invalid or the input is truncated.
     #[inline]
     pub fn nullable_bytes(&mut self, compact: bool) -> Result<Option<Cow<'a, [u8]>>, DecodeError> {
-        match self.length(compact)? {
+        match self.read_length_prefix(compact)? {
             None => Ok(None),
             Some(len) => Ok(Some(Cow::Borrowed(self.take(len)?))),
         }
@@ -279,12 +279,12 @@ impl<'a> Reader<'a> {
         compact: bool,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(count) = self.length(compact)? else { return Ok(None) };
+        let Some(count) = self.read_length_prefix(compact)? else { return Ok(None) };
         self.charge_allocation(count, size_of::<T>())?;
         // Every element takes at least one byte, so a count greater than the number of remaining bytes is invalid.
         // Kafka makes the same check.
         if count > self.remaining() {
-            return Err(DecodeError::Truncated { needed: count, remaining: self.remaining() });
+            return Err(DecodeError::Truncated { needed_bytes: count, remaining_bytes: self.remaining() });
         }
         // Allocate the full capacity up front. It has already been charged to the allocation budget, and growing the
         // vector instead would briefly use up to three times as much memory.

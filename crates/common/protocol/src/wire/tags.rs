@@ -1,7 +1,7 @@
 //! Tagged fields that this version of the schemas does not know.
 
 /// A tag and its value's bytes.
-type Field = (u32, Vec<u8>);
+type TaggedField = (u32, Vec<u8>);
 
 /// The unknown tagged fields of one structure, kept so that a message round-trips unchanged. Takes one word when empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,7 +9,7 @@ type Field = (u32, Vec<u8>);
     clippy::box_collection,
     reason = "boxing takes one word per structure instead of three, and unknown tags are rare"
 )]
-pub struct UnknownTags(Option<Box<Vec<Field>>>);
+pub struct UnknownTags(Option<Box<Vec<TaggedField>>>);
 
 impl UnknownTags {
     /// Creates a set with a single tagged field. Use it for a protocol extension: peers that know the tag read the

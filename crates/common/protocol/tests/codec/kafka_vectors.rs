@@ -9,14 +9,14 @@ use thalweg_protocol::metadata_record::MetadataRecord;
 use thalweg_protocol::wire::{EncodeError, Sink, Writer};
 
 /// The contents of the vector files.
-const FILES: &[&str] = &[
+const VECTOR_FILES: &[&str] = &[
     include_str!("../../vectors/requests.txt"),
     include_str!("../../vectors/responses.txt"),
     include_str!("../../vectors/metadata.txt"),
     include_str!("../../vectors/log.txt"),
 ];
 /// The field values that Kafka decodes from the fully populated test vector for the newest version of each message.
-const VALUES: &str = include_str!("../../vectors/values.txt");
+const EXPECTED_FIELD_VALUES: &str = include_str!("../../vectors/values.txt");
 
 /// The bytes that Kafka writes for one message, identical across a range of versions.
 pub(super) struct Vector {
@@ -32,7 +32,7 @@ pub(super) struct Vector {
     values: u64,
 }
 
-fn range(text: &str) -> RangeInclusive<i16> {
+fn parse_version_range(text: &str) -> RangeInclusive<i16> {
     let (low, high) = text.split_once('-').expect("the range should have the form LOW-HIGH");
     let version = |text: &str| text.parse().expect("the version should be a number");
     version(low)..=version(high)
@@ -44,19 +44,19 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 /// Returns all vectors, and Kafka's version range for each message.
-pub(super) fn vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i16>>) {
+pub(super) fn load_vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i16>>) {
     let (mut vectors, mut versions, mut message) = (Vec::new(), BTreeMap::new(), "");
-    for line in FILES.iter().flat_map(|file| file.lines()) {
+    for line in VECTOR_FILES.iter().flat_map(|file| file.lines()) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             [name, kafka] => {
                 message = name;
-                versions.insert(name, range(kafka));
+                versions.insert(name, parse_version_range(kafka));
             }
             [kind, from_to, bytes, values] => vectors.push(Vector {
                 message,
                 kind,
-                versions: range(from_to),
+                versions: parse_version_range(from_to),
                 bytes: unhex(bytes),
                 rejected_by_kafka: bytes == "refused",
                 values: u64::from_str_radix(values, 16).expect("the hash should be hexadecimal"),
@@ -67,7 +67,7 @@ pub(super) fn vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i
     (vectors, versions)
 }
 
-pub(super) fn codec(name: &str) -> &'static Codec {
+pub(super) fn codec_for_message(name: &str) -> &'static Codec {
     CODECS
         .iter()
         .find(|codec| codec.name == name)
@@ -77,7 +77,7 @@ pub(super) fn codec(name: &str) -> &'static Codec {
 /// Thalweg has the same messages and versions as Kafka, and every version of every message has vectors.
 #[test]
 fn every_message_and_version_has_vectors() {
-    let (vectors, kafka) = vectors();
+    let (vectors, kafka) = load_vectors();
     let ours: BTreeMap<_, _> = CODECS.iter().map(|codec| (codec.name, codec.min_version..=codec.max_version)).collect();
     assert_eq!(ours, kafka);
     let mut covered = BTreeSet::new();
@@ -103,9 +103,9 @@ fn every_message_and_version_has_vectors() {
 /// Runs `check` on every encodable vector in each of its versions, and reports all differences together.
 fn check_each_vector(mut check: impl FnMut(&Vector, i16, &Codec) -> Result<(), String>) {
     let mut mismatches = Vec::new();
-    for vector in vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
+    for vector in load_vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
-            if let Err(reason) = check(&vector, version, codec(vector.message)) {
+            if let Err(reason) = check(&vector, version, codec_for_message(vector.message)) {
                 mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
             }
         }
@@ -148,14 +148,14 @@ fn decoded_field_values_match_kafka() {
 /// as in Kafka.
 #[test]
 fn encoding_in_older_version_handles_unsupported_fields_like_kafka() {
-    let (vectors, kafka) = vectors();
+    let (vectors, kafka) = load_vectors();
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
     let newest: BTreeMap<_, _> = newest.map(|vector| (vector.message, &vector.bytes)).collect();
     let (mut mismatches, mut rejected) = (Vec::new(), 0);
     for vector in older() {
         for version in vector.versions.clone() {
-            let transcode = codec(vector.message).transcode;
+            let transcode = codec_for_message(vector.message).transcode;
             let written = transcode(newest[vector.message], *kafka[vector.message].end(), version).unwrap();
             let same = match &written {
                 Ok(bytes) => !vector.rejected_by_kafka && *bytes == vector.bytes,
@@ -181,9 +181,9 @@ fn encoding_in_older_version_handles_unsupported_fields_like_kafka() {
 /// failure shows which field differs.
 #[test]
 fn newest_version_values_match_kafka() {
-    let vectors = vectors().0;
+    let vectors = load_vectors().0;
     let mut seen = BTreeSet::new();
-    for line in VALUES.lines() {
+    for line in EXPECTED_FIELD_VALUES.lines() {
         let [name, version, expected] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             panic!("invalid values line: {line}")
         };
@@ -191,7 +191,7 @@ fn newest_version_values_match_kafka() {
         let fits =
             |vector: &&Vector| vector.message == name && vector.kind == "filled" && vector.versions.contains(&version);
         let vector = vectors.iter().find(fits).unwrap();
-        let debug = (codec(name).describe)(&vector.bytes, version).unwrap();
+        let debug = (codec_for_message(name).describe)(&vector.bytes, version).unwrap();
         assert_eq!(canonicalize(&debug), expected, "{name} v{version}");
         seen.insert(name);
     }
@@ -202,7 +202,7 @@ fn newest_version_values_match_kafka() {
 /// identically.
 #[test]
 fn framed_metadata_records_round_trip() {
-    let (vectors, _) = vectors();
+    let (vectors, _) = load_vectors();
     let mut types = BTreeSet::new();
     for id in 0..64_u32 {
         for vector in &vectors {

@@ -2,7 +2,7 @@
 //! that crate encodes must round-trip through Thalweg's codec unchanged. The inputs are Kafka's test vectors, plus
 //! mutations of those vectors to cover more values.
 
-use super::kafka_vectors::{Vector, codec, vectors};
+use super::kafka_vectors::{Vector, codec_for_message, load_vectors};
 use bytes::{Bytes, BytesMut};
 use codec_table::Codec;
 use kafka_protocol::messages::{ApiKey as TheirKey, RequestKind, ResponseKind};
@@ -67,11 +67,11 @@ fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> 
 fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
     let mut mismatches = Vec::new();
     let mut seen = BTreeSet::new();
-    for vector in vectors().0.iter().filter(|vector| !vector.rejected_by_kafka) {
+    for vector in load_vectors().0.iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
             let Some(api) = shared_api(vector.message, version) else { continue };
             seen.insert((vector.message, version));
-            if let Err(reason) = check(vector, version, codec(vector.message), api) {
+            if let Err(reason) = check(vector, version, codec_for_message(vector.message), api) {
                 mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
             }
         }
@@ -134,10 +134,10 @@ fn kafka_protocol_crate_and_thalweg_encode_mutated_vectors_identically() {
 #[test]
 fn listed_deviations_of_kafka_protocol_crate_still_exist() {
     for &(message, version, differs) in KNOWN_DEVIATIONS {
-        let codec = codec(message);
+        let codec = codec_for_message(message);
         let api = shared_api(message, version)
             .unwrap_or_else(|| panic!("{message} v{version} is not supported by both codecs"));
-        let vectors = vectors().0;
+        let vectors = load_vectors().0;
         let mut filled = vectors
             .iter()
             .filter(|one| !one.rejected_by_kafka && one.message == message && one.versions.contains(&version));

@@ -5,7 +5,7 @@
 /// Returns the canonical form of `debug`.
 pub(super) fn canonicalize(debug: &str) -> String {
     let mut parser = Parser { rest: debug, out: String::new() };
-    parser.value();
+    parser.parse_value();
     assert_eq!(parser.rest, "", "unexpected text after the value: {debug}");
     parser.out
 }
@@ -41,9 +41,9 @@ impl<'a> Parser<'a> {
         head
     }
 
-    fn value(&mut self) {
+    fn parse_value(&mut self) {
         match self.rest.chars().next() {
-            Some('[') => self.list(),
+            Some('[') => self.parse_list(),
             Some('"') => {
                 self.expect("\"");
                 let text = self.take_until(|c| c == '"');
@@ -59,11 +59,11 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn list(&mut self) {
+    fn parse_list(&mut self) {
         self.expect("[");
         self.out.push('[');
         while !self.eat("]") {
-            self.value();
+            self.parse_value();
             if self.eat(", ") {
                 self.out.push(',');
             }
@@ -75,14 +75,14 @@ impl<'a> Parser<'a> {
     fn parse_named_value(&mut self) {
         let name = self.take_until(|c| !c.is_ascii_alphanumeric() && c != '_');
         if self.eat(" { ") {
-            self.fields();
+            self.parse_fields();
         } else if self.eat("(") {
             match name {
                 "Uuid" => {
                     let id = self.take_until(|c| c == ')');
                     self.out.push_str(id);
                 }
-                "Some" | "Bytes" => self.value(),
+                "Some" | "Bytes" => self.parse_value(),
                 other => panic!("unexpected variant `{other}` in a vector"),
             }
             self.expect(")");
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn fields(&mut self) {
+    fn parse_fields(&mut self) {
         self.out.push('{');
         let mut comma = "";
         while !self.eat(" }") {
@@ -105,7 +105,7 @@ impl<'a> Parser<'a> {
                 self.unknown_tags(comma);
             } else {
                 self.out.extend([comma, &name, "="]);
-                self.value();
+                self.parse_value();
             }
             comma = ",";
             self.eat(", ");
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
                 self.out.extend([comma, "tag", tag, "="]);
                 comma = ",";
                 self.expect(", ");
-                self.value();
+                self.parse_value();
                 self.expect(")");
                 self.eat(", ");
             }

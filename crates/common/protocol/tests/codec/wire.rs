@@ -49,7 +49,7 @@ fn array_with_more_elements_than_bytes_is_rejected_before_reading_elements() {
         read += 1;
         r.i8()
     });
-    assert_eq!((result, read), (Err(DecodeError::Truncated { needed: 5, remaining: 4 }), 0));
+    assert_eq!((result, read), (Err(DecodeError::Truncated { needed_bytes: 5, remaining_bytes: 4 }), 0));
 }
 
 /// Covers attack S04 of `docs/internals/attacks.md`.
@@ -84,7 +84,7 @@ fn overlong_varints_are_rejected() {
     assert!(matches!(Reader::new(&[0x80]).uvarint(), Err(DecodeError::Truncated { .. })));
 }
 
-fn tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
+fn decode_tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
     let mut unknown = UnknownTags::default();
     Reader::new(bytes).tagged(&mut unknown, |_, _| Ok(false))?;
     Ok(unknown)
@@ -93,13 +93,13 @@ fn tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
 /// Covers attack S06 of `docs/internals/attacks.md`.
 #[test]
 fn tagged_fields_with_invalid_count_order_or_size_are_rejected() {
-    assert_eq!(tags(&[2, 1, 1, 7, 3, 0]).unwrap().iter().collect::<Vec<_>>(), [(1, &[7_u8][..]), (3, &[])]);
-    assert_eq!(tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
-    assert_eq!(tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
+    assert_eq!(decode_tags(&[2, 1, 1, 7, 3, 0]).unwrap().iter().collect::<Vec<_>>(), [(1, &[7_u8][..]), (3, &[])]);
+    assert_eq!(decode_tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
+    assert_eq!(decode_tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
     let mut flood = Writer::default();
     flood.uvarint(MAX_TAGGED_FIELDS + 1);
-    assert_eq!(tags(&flood.buf), Err(DecodeError::TooManyTags(MAX_TAGGED_FIELDS + 1)));
-    assert!(matches!(tags(&[1, 0, 5, 1]), Err(DecodeError::Truncated { .. })));
+    assert_eq!(decode_tags(&flood.buf), Err(DecodeError::TooManyTags(MAX_TAGGED_FIELDS + 1)));
+    assert!(matches!(decode_tags(&[1, 0, 5, 1]), Err(DecodeError::Truncated { .. })));
     let mut reader = Reader::new(&[1, 0, 2, 9, 9]);
     let longer_than_its_value = reader.tagged(&mut UnknownTags::default(), |r, _| r.i8().map(|_| true));
     assert_eq!(longer_than_its_value, Err(DecodeError::TrailingBytes(1)));

@@ -32,7 +32,7 @@ impl<'a> RecordView<'a> {
     /// Returns the headers in order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> HeaderIter<'a> {
-        HeaderIter { rest: FieldCursor(self.headers), remaining: self.header_count }
+        HeaderIter { rest: FieldCursor(self.headers), remaining_headers: self.header_count }
     }
 
     /// Returns the total size of the key, value and headers in bytes.
@@ -46,11 +46,11 @@ impl<'a> RecordView<'a> {
     fn read(header: &BatchHeader, body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut fields = FieldCursor(body);
         fields.take(1)?;
-        let timestamp_delta = fields.varlong()?;
-        let offset_delta = fields.int()?;
-        let key = fields.bytes()?;
-        let value = fields.bytes()?;
-        let header_count = fields.int()?;
+        let timestamp_delta = fields.read_varlong()?;
+        let offset_delta = fields.read_varint()?;
+        let key = fields.read_nullable_bytes()?;
+        let value = fields.read_nullable_bytes()?;
+        let header_count = fields.read_varint()?;
         let headers = fields.0;
         fields.check_headers(header_count)?;
         let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
@@ -63,18 +63,18 @@ impl<'a> RecordView<'a> {
 #[derive(Clone, Debug)]
 pub struct HeaderIter<'a> {
     rest: FieldCursor<'a>,
-    remaining: i32,
+    remaining_headers: i32,
 }
 
 impl<'a> Iterator for HeaderIter<'a> {
     type Item = (Cow<'a, str>, Option<&'a [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.remaining <= 0 {
+        if self.remaining_headers <= 0 {
             return None;
         }
-        self.remaining -= 1;
-        let (key, value) = self.rest.header().ok()?;
+        self.remaining_headers -= 1;
+        let (key, value) = self.rest.read_header().ok()?;
         Some((String::from_utf8_lossy(key), value))
     }
 }
@@ -93,13 +93,13 @@ impl<'a> RecordIter<'a> {
     }
 
     /// Returns the number of unread bytes.
-    fn remaining(&self) -> usize {
+    fn remaining_bytes(&self) -> usize {
         self.rest.0.len()
     }
 
     #[inline]
-    fn read(&mut self) -> Result<RecordView<'a>, &'static str> {
-        let length = usize::try_from(self.rest.int()?).map_err(|_| "a negative length")?;
+    fn read_record(&mut self) -> Result<RecordView<'a>, &'static str> {
+        let length = usize::try_from(self.rest.read_varint()?).map_err(|_| "a negative length")?;
         RecordView::read(&self.header, self.rest.take(length)?)
     }
 }
@@ -119,7 +119,7 @@ impl<'a> Iterator for RecordIter<'a> {
                 reason: "unexpected bytes after the last record",
             }));
         }
-        let record = self.read().map_err(|reason| BatchError::Record { index: self.index, reason });
+        let record = self.read_record().map_err(|reason| BatchError::Record { index: self.index, reason });
         self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
         if record.is_err() {
             self.rest = FieldCursor(&[]);
@@ -147,10 +147,10 @@ pub(crate) fn visit_records(
         return Ok(());
     }
     let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = Stream { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
+    let mut stream = DecompressionWindow { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
-        let body = stream.next(record_bytes_max)?.map_err(malformed)?;
+        let body = stream.next_record_bytes(record_bytes_max)?.map_err(malformed)?;
         if visit(&RecordView::read(header, body).map_err(malformed)?).is_break() {
             return Ok(());
         }
@@ -185,7 +185,7 @@ pub(crate) fn visit_timestamps(
         return Ok(());
     }
     let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = Stream { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
+    let mut stream = DecompressionWindow { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
         let (timestamp_delta, offset_delta) = stream.next_deltas(record_bytes_max)?.map_err(malformed)?;
@@ -211,7 +211,7 @@ fn timestamp_and_offset(header: &BatchHeader, timestamp_delta: i64, offset_delta
 const MAX_RECORD_PREFIX_BYTES: usize = 5 + 1 + 10 + 5;
 
 /// A sliding buffer over a stream of decompressed bytes. It grows as data is read, until it holds one complete record.
-struct Stream<'a, 'w> {
+struct DecompressionWindow<'a, 'w> {
     source: Reader<'a>,
     window: &'w mut Vec<u8>,
     start: usize,
@@ -219,8 +219,8 @@ struct Stream<'a, 'w> {
     consumed_bytes: usize,
 }
 
-impl Stream<'_, '_> {
-    fn next(&mut self, record_bytes_max: usize) -> Result<Result<&[u8], &'static str>, CompressError> {
+impl DecompressionWindow<'_, '_> {
+    fn next_record_bytes(&mut self, record_bytes_max: usize) -> Result<Result<&[u8], &'static str>, CompressError> {
         self.fill_at_least(5)?;
         let Some((length, len)) = get_i32(&self.window[self.start..self.end]) else { return Ok(Err(BAD_VARINT)) };
         let Ok(length) = usize::try_from(length) else { return Ok(Err("a negative length")) };
@@ -245,7 +245,7 @@ impl Stream<'_, '_> {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
         let mut head = FieldCursor(&window[len..window.len().min(len + length)]);
-        let deltas = head.take(1).and_then(|_| Ok((head.varlong()?, head.int()?)));
+        let deltas = head.take(1).and_then(|_| Ok((head.read_varlong()?, head.read_varint()?)));
         if !self.discard(len + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
@@ -269,12 +269,12 @@ impl Stream<'_, '_> {
 
     /// Fills the window with at least `len` bytes. Returns `false` if the stream ends first.
     fn fill_at_least(&mut self, len: usize) -> Result<bool, CompressError> {
-        const WINDOW: usize = 16 * 1024;
+        const WINDOW_BYTES: usize = 16 * 1024;
         while self.end - self.start < len {
             self.window.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
             if self.end == self.window.len() {
-                self.window.resize((self.end * 2).max(WINDOW), 0);
+                self.window.resize((self.end * 2).max(WINDOW_BYTES), 0);
             }
             let n = self.source.read(&mut self.window[self.end..])?;
             if n == 0 {
@@ -298,14 +298,14 @@ const BAD_VARINT: &str = "a variable-length integer is truncated or too long";
 
 impl<'a> FieldCursor<'a> {
     #[inline(always)]
-    pub(crate) fn int(&mut self) -> Result<i32, &'static str> {
+    pub(crate) fn read_varint(&mut self) -> Result<i32, &'static str> {
         let (value, len) = get_i32(self.0).ok_or(BAD_VARINT)?;
         self.0 = &self.0[len..];
         Ok(value)
     }
 
     #[inline(always)]
-    pub(crate) fn varlong(&mut self) -> Result<i64, &'static str> {
+    pub(crate) fn read_varlong(&mut self) -> Result<i64, &'static str> {
         let (value, len) = get_i64(self.0).ok_or(BAD_VARINT)?;
         self.0 = &self.0[len..];
         Ok(value)
@@ -320,8 +320,8 @@ impl<'a> FieldCursor<'a> {
 
     /// Reads length-prefixed bytes. Returns `None` for null.
     #[inline(always)]
-    pub(crate) fn bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
-        match self.int()? {
+    pub(crate) fn read_nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
+        match self.read_varint()? {
             -1 => Ok(None),
             len => Ok(Some(self.take(usize::try_from(len).map_err(|_| "a negative length")?)?)),
         }
@@ -337,14 +337,14 @@ impl<'a> FieldCursor<'a> {
                 return Err("invalid header count");
             }
             for _ in 0..count {
-                self.header()?;
+                self.read_header()?;
             }
         }
         if self.0.is_empty() { Ok(()) } else { Err("unexpected bytes after the last header") }
     }
 
-    fn header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), &'static str> {
-        Ok((self.bytes()?.ok_or("a header without a key")?, self.bytes()?))
+    fn read_header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), &'static str> {
+        Ok((self.read_nullable_bytes()?.ok_or("a header without a key")?, self.read_nullable_bytes()?))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Block and chunk helpers shared by the codecs.
 
 /// Number of bytes passed from a decompressor to its caller at a time.
-pub(super) const CHUNK: usize = 16 * 1024;
+pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 
 /// Copies as many bytes as fit into `out`, advances `from` and returns the count.
 pub(super) fn copy_prefix(from: &mut &[u8], out: &mut [u8]) -> usize {

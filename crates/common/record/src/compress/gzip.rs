@@ -3,12 +3,12 @@
 //! batches.
 
 use super::CompressError;
-use super::blocks::CHUNK;
+use super::blocks::CHUNK_BYTES;
 use crc_fast::{CrcAlgorithm, Digest};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
 pub(super) const LEVEL_DEFAULT: i32 = 6;
-const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 const FLAG_HEADER_CRC: u8 = 0x02;
 const FLAG_EXTRA: u8 = 0x04;
 const FLAG_NAME: u8 = 0x08;
@@ -16,20 +16,20 @@ const FLAG_COMMENT: u8 = 0x10;
 const FLAGS_RESERVED: u8 = 0xe0;
 
 #[derive(Default)]
-pub(super) struct Contexts {
+pub(super) struct GzipContexts {
     inflate: Option<Decompress>,
     deflate: Option<(i32, Compress)>,
     checksum: MemberChecksum,
 }
 
-impl Contexts {
+impl GzipContexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Reader<'a> {
         let inflate = self.inflate.get_or_insert_with(|| Decompress::new(false));
         Reader { rest: input, inflate, checksum: &mut self.checksum, in_member: false, members: 0 }
     }
 
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
-        out.extend_from_slice(&HEADER);
+        out.extend_from_slice(&GZIP_HEADER);
         if self.deflate.as_ref().is_some_and(|(cached_level, _)| *cached_level != level) {
             self.deflate = None;
         }
@@ -77,7 +77,7 @@ pub(crate) struct Reader<'a> {
     members: u32,
 }
 
-const CORRUPT: CompressError = CompressError::Corrupt("gzip");
+const CORRUPT_GZIP_ERROR: CompressError = CompressError::Corrupt("gzip");
 
 impl Reader<'_> {
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
@@ -86,27 +86,28 @@ impl Reader<'_> {
                 if self.rest.is_empty() && self.members > 0 {
                     return Ok(0);
                 }
-                self.rest = skip_header(self.rest).ok_or(CORRUPT)?;
+                self.rest = skip_header(self.rest).ok_or(CORRUPT_GZIP_ERROR)?;
                 self.inflate.reset(false);
                 *self.checksum = MemberChecksum::default();
                 self.in_member = true;
             }
             let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
-            let status = self.inflate.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT)?;
+            let status =
+                self.inflate.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT_GZIP_ERROR)?;
             let read = (self.inflate.total_in() - read_before) as usize;
             let written = (self.inflate.total_out() - written_before) as usize;
             self.rest = &self.rest[read..];
             self.checksum.add(&out[..written]);
             if status == Status::StreamEnd {
-                let (trailer, rest) = self.rest.split_first_chunk::<8>().ok_or(CORRUPT)?;
+                let (trailer, rest) = self.rest.split_first_chunk::<8>().ok_or(CORRUPT_GZIP_ERROR)?;
                 if *trailer != self.checksum.trailer() {
-                    return Err(CORRUPT);
+                    return Err(CORRUPT_GZIP_ERROR);
                 }
                 self.rest = rest;
                 self.in_member = false;
                 self.members += 1;
             } else if read == 0 && written == 0 {
-                return Err(CORRUPT);
+                return Err(CORRUPT_GZIP_ERROR);
             }
             if written > 0 {
                 return Ok(written);
@@ -118,7 +119,7 @@ impl Reader<'_> {
 fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     let (fixed, mut rest) = bytes.split_first_chunk::<10>()?;
     let flags = fixed[3];
-    if fixed[..3] != HEADER[..3] || flags & FLAGS_RESERVED != 0 {
+    if fixed[..3] != GZIP_HEADER[..3] || flags & FLAGS_RESERVED != 0 {
         return None;
     }
     if flags & FLAG_EXTRA != 0 {
@@ -142,17 +143,17 @@ pub(crate) struct Writer<'a> {
 impl Writer<'_> {
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         self.checksum.add(input);
-        self.push(input, FlushCompress::None, out);
+        self.deflate_into(input, FlushCompress::None, out);
     }
 
     pub(super) fn finish(mut self, out: &mut Vec<u8>) {
-        self.push(&[], FlushCompress::Finish, out);
+        self.deflate_into(&[], FlushCompress::Finish, out);
         out.extend_from_slice(&self.checksum.trailer());
     }
 
-    fn push(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
+    fn deflate_into(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
         loop {
-            out.reserve(CHUNK.min(input.len() / 2 + 64));
+            out.reserve(CHUNK_BYTES.min(input.len() / 2 + 64));
             let before = self.deflate.total_in();
             let status = self.deflate.compress_vec(input, out, flush).expect("deflate should accept any input");
             input = &input[(self.deflate.total_in() - before) as usize..];

@@ -13,15 +13,15 @@ pub(super) const LEVEL_DEFAULT: i32 = 9;
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Frame header: magic, flags (version 1, independent blocks), block size (64 KiB), and the second byte of the xxHash32
 /// of the flags and block size.
-const HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
-const BLOCK: usize = 64 * 1024;
-const STORED: u32 = 0x8000_0000;
+const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+const BLOCK_BYTES: usize = 64 * 1024;
+const UNCOMPRESSED_BLOCK_FLAG: u32 = 0x8000_0000;
 const FIXED_FLAGS_MASK: u8 = 0b1110_0011;
 const REQUIRED_FLAGS: u8 = 0b0110_0000;
 const FLAG_BLOCK_CHECKSUM: u8 = 0b0001_0000;
 const FLAG_CONTENT_SIZE: u8 = 0b0000_1000;
 const FLAG_CONTENT_CHECKSUM: u8 = 0b0000_0100;
-const CORRUPT: CompressError = CompressError::Corrupt("lz4");
+const CORRUPT_LZ4_ERROR: CompressError = CompressError::Corrupt("lz4");
 
 pub(crate) struct Writer<'a> {
     level: i32,
@@ -31,9 +31,9 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(level: i32, block: &'a mut Vec<u8>, compressed: &'a mut Vec<u8>, out: &mut Vec<u8>) -> Self {
-        out.extend_from_slice(&HEADER);
-        compressed.resize(compressed.len().max(lz4_flex::block::get_maximum_output_size(BLOCK)), 0);
-        Self { level, blocks: BlockSplitter::new(BLOCK, block), compressed }
+        out.extend_from_slice(&FRAME_HEADER);
+        compressed.resize(compressed.len().max(lz4_flex::block::get_maximum_output_size(BLOCK_BYTES)), 0);
+        Self { level, blocks: BlockSplitter::new(BLOCK_BYTES, block), compressed }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
@@ -58,7 +58,7 @@ fn put_block(level: i32, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
     };
     let (mark, bytes) = match len.filter(|&len| len < block.len()) {
         Some(len) => (len as u32, &packed[..len]),
-        None => (block.len() as u32 | STORED, block),
+        None => (block.len() as u32 | UNCOMPRESSED_BLOCK_FLAG, block),
     };
     out.extend_from_slice(&mark.to_le_bytes());
     out.extend_from_slice(bytes);
@@ -78,7 +78,7 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
-        let (flags, block_max, rest) = header(input).ok_or(CORRUPT)?;
+        let (flags, block_max, rest) = parse_frame_header(input).ok_or(CORRUPT_LZ4_ERROR)?;
         Ok(Self { rest, flags, block_max, block, stored: &[], start: 0, end: 0, finished: false })
     }
 
@@ -93,9 +93,9 @@ impl<'a> Reader<'a> {
                 return Ok(n);
             }
             if self.finished {
-                return if self.rest.is_empty() { Ok(0) } else { Err(CORRUPT) };
+                return if self.rest.is_empty() { Ok(0) } else { Err(CORRUPT_LZ4_ERROR) };
             }
-            self.next_block().ok_or(CORRUPT)?;
+            self.next_block().ok_or(CORRUPT_LZ4_ERROR)?;
         }
     }
 
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
             self.finished = true;
             return Some(());
         }
-        let len = (mark & !STORED) as usize;
+        let len = (mark & !UNCOMPRESSED_BLOCK_FLAG) as usize;
         if len > self.block_max {
             return None;
         }
@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
         {
             return None;
         }
-        if mark & STORED != 0 {
+        if mark & UNCOMPRESSED_BLOCK_FLAG != 0 {
             self.stored = bytes;
             return Some(());
         }
@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Parses the frame header. Returns the flags, the maximum block size and the remaining input.
-fn header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
+fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
     let descriptor = input.strip_prefix(&MAGIC)?;
     let (&[flags, block], _) = descriptor.split_first_chunk::<2>()?;
     if flags & FIXED_FLAGS_MASK != REQUIRED_FLAGS {

@@ -1,6 +1,6 @@
 //! A common reader and writer for all codecs, and the contexts that they reuse across batches.
 
-use super::blocks::{CHUNK, copy_prefix};
+use super::blocks::{CHUNK_BYTES, copy_prefix};
 use super::{Codec, CompressError, Compression, gzip, lz4, xerial, zstandard};
 use std::fmt;
 
@@ -14,10 +14,10 @@ const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
 /// processing most batches.
 #[derive(Default)]
 pub struct Scratch {
-    pub(crate) contexts: Contexts,
+    pub(crate) contexts: CodecContexts,
     /// The codec contexts used to compress the output during recompression. They are separate because the input is
     /// being decompressed at the same time.
-    pub(crate) target: Contexts,
+    pub(crate) target: CodecContexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,
     /// Bytes decompressed by validation since the last `take_decompressed_bytes` call.
@@ -83,7 +83,7 @@ impl Scratch {
 
 fn read_to_end(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
     let start = out.len();
-    let mut chunk = CHUNK;
+    let mut chunk = CHUNK_BYTES;
     loop {
         let at = out.len();
         // The chunk size grows with the output, so small batches stay cheap and large ones need few iterations.
@@ -96,23 +96,23 @@ fn read_to_end(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> R
         if out.len() - start > bytes_max {
             return Err(CompressError::TooLarge(bytes_max));
         }
-        chunk = (out.len() - start).clamp(CHUNK, 16 * CHUNK);
+        chunk = (out.len() - start).clamp(CHUNK_BYTES, 16 * CHUNK_BYTES);
     }
 }
 
 /// Contexts for all codecs, created on first use.
 #[derive(Default)]
-pub(crate) struct Contexts {
+pub(crate) struct CodecContexts {
     /// A block before compression or after decompression.
     block: Vec<u8>,
     /// A block after compression.
-    compressed: Vec<u8>,
-    gzip: gzip::Contexts,
+    compressed_block: Vec<u8>,
+    gzip: gzip::GzipContexts,
     snappy: Option<Box<snap::raw::Encoder>>,
-    zstd: zstandard::Contexts,
+    zstd: zstandard::ZstdContexts,
 }
 
-impl Contexts {
+impl CodecContexts {
     /// Returns a reader of the decompressed bytes of `input`. A block that declares more than `bytes_max` bytes is
     /// rejected before allocating. The caller must bound the total size of the stream.
     pub(crate) fn reader<'a>(
@@ -138,11 +138,11 @@ impl Contexts {
             Codec::Gzip => Writer::Gzip(self.gzip.writer(compression.level_or(gzip::LEVEL_DEFAULT), out)),
             Codec::Snappy => {
                 let encoder = self.snappy.get_or_insert_with(|| Box::new(snap::raw::Encoder::new()));
-                Writer::Snappy(xerial::Writer::new(encoder, &mut self.block, &mut self.compressed, out))
+                Writer::Snappy(xerial::Writer::new(encoder, &mut self.block, &mut self.compressed_block, out))
             }
             Codec::Lz4 => {
                 let level = compression.level_or(lz4::LEVEL_DEFAULT);
-                Writer::Lz4(lz4::Writer::new(level, &mut self.block, &mut self.compressed, out))
+                Writer::Lz4(lz4::Writer::new(level, &mut self.block, &mut self.compressed_block, out))
             }
             Codec::Zstd => Writer::Zstd(self.zstd.writer(compression.level_or(zstandard::LEVEL_DEFAULT), size)),
         }
@@ -150,11 +150,11 @@ impl Contexts {
 
     #[cfg(test)]
     fn retained_bytes(&self) -> usize {
-        self.block.capacity() + self.compressed.capacity() + self.zstd.allocated_bytes()
+        self.block.capacity() + self.compressed_block.capacity() + self.zstd.allocated_bytes()
     }
 
     fn trim(&mut self) {
-        for buffer in [&mut self.block, &mut self.compressed] {
+        for buffer in [&mut self.block, &mut self.compressed_block] {
             if buffer.capacity() > MAX_RETAINED_BYTES {
                 *buffer = Vec::new();
             }

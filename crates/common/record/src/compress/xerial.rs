@@ -8,11 +8,11 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// Uncompressed block size in bytes, matching the default of snappy-java and Kafka.
-const BLOCK: usize = 32 * 1024;
+const BLOCK_BYTES: usize = 32 * 1024;
 /// Maximum accepted compression ratio. Snappy cannot exceed about 21:1, so a larger declared size is invalid. This
 /// bounds memory use by the bytes received.
 const MAX_COMPRESSION_RATIO: usize = 32;
-const CORRUPT: CompressError = CompressError::Corrupt("snappy");
+const CORRUPT_SNAPPY_ERROR: CompressError = CompressError::Corrupt("snappy");
 
 pub(crate) struct Writer<'a> {
     encoder: &'a mut Encoder,
@@ -28,8 +28,8 @@ impl<'a> Writer<'a> {
         out: &mut Vec<u8>,
     ) -> Self {
         out.extend_from_slice(HEADER);
-        compressed_block.resize(compressed_block.len().max(max_compress_len(BLOCK)), 0);
-        Self { encoder, blocks: BlockSplitter::new(BLOCK, block), compressed_block }
+        compressed_block.resize(compressed_block.len().max(max_compress_len(BLOCK_BYTES)), 0);
+        Self { encoder, blocks: BlockSplitter::new(BLOCK_BYTES, block), compressed_block }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], bytes_max: usize, block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
         let mut reader = Self { rest: &[], bytes_max, block, block_start: 0, block_end: 0, decoder: Decoder::new() };
         if input.starts_with(MAGIC) {
-            reader.rest = input.get(HEADER.len()..).ok_or(CORRUPT)?;
+            reader.rest = input.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
         } else {
             reader.decode(input)?;
         }
@@ -77,11 +77,12 @@ impl<'a> Reader<'a> {
             // Check for the start of a concatenated frame. This cannot be confused with a block, because the first four
             // bytes of the magic are not a valid block length.
             if self.rest.starts_with(MAGIC) {
-                self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT)?;
+                self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
                 continue;
             }
-            let (len, rest) = self.rest.split_first_chunk::<4>().ok_or(CORRUPT)?;
-            let (compressed, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize).ok_or(CORRUPT)?;
+            let (len, rest) = self.rest.split_first_chunk::<4>().ok_or(CORRUPT_SNAPPY_ERROR)?;
+            let (compressed, rest) =
+                rest.split_at_checked(u32::from_be_bytes(*len) as usize).ok_or(CORRUPT_SNAPPY_ERROR)?;
             self.rest = rest;
             self.decode(compressed)?;
         }
@@ -91,9 +92,9 @@ impl<'a> Reader<'a> {
     }
 
     fn decode(&mut self, compressed: &[u8]) -> Result<(), CompressError> {
-        let len = decompress_len(compressed).map_err(|_| CORRUPT)?;
+        let len = decompress_len(compressed).map_err(|_| CORRUPT_SNAPPY_ERROR)?;
         if len > compressed.len().saturating_mul(MAX_COMPRESSION_RATIO).saturating_add(64) {
-            return Err(CORRUPT);
+            return Err(CORRUPT_SNAPPY_ERROR);
         }
         if len > self.bytes_max {
             return Err(CompressError::TooLarge(self.bytes_max));
@@ -101,7 +102,8 @@ impl<'a> Reader<'a> {
         if self.block.len() < len {
             self.block.resize(len, 0);
         }
-        self.block_end = self.decoder.decompress(compressed, &mut self.block[..len]).map_err(|_| CORRUPT)?;
+        self.block_end =
+            self.decoder.decompress(compressed, &mut self.block[..len]).map_err(|_| CORRUPT_SNAPPY_ERROR)?;
         self.block_start = 0;
         Ok(())
     }

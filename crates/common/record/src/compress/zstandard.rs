@@ -1,25 +1,25 @@
 //! Reads and writes zstd frames, including concatenated ones.
 
 use super::CompressError;
-use super::blocks::CHUNK;
+use super::blocks::CHUNK_BYTES;
 use zstd::zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
 pub(super) const LEVEL_DEFAULT: i32 = zstd::DEFAULT_COMPRESSION_LEVEL;
 /// Maximum window size, as a power of two. Matches the limit of Kafka's decoder and the window of level 22.
 const WINDOW_LOG_MAX: u32 = 27;
-const CORRUPT: CompressError = CompressError::Corrupt("zstd");
+const CORRUPT_ZSTD_ERROR: CompressError = CompressError::Corrupt("zstd");
 
 #[derive(Default)]
-pub(super) struct Contexts {
+pub(super) struct ZstdContexts {
     decompressor: Option<DCtx<'static>>,
     compressor: Option<CCtx<'static>>,
 }
 
-impl Contexts {
+impl ZstdContexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Result<Reader<'a>, CompressError> {
         let context = self.decompressor.get_or_insert_with(DCtx::create);
-        context.reset(ResetDirective::SessionAndParameters).map_err(|_| CORRUPT)?;
-        context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).map_err(|_| CORRUPT)?;
+        context.reset(ResetDirective::SessionAndParameters).map_err(|_| CORRUPT_ZSTD_ERROR)?;
+        context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).map_err(|_| CORRUPT_ZSTD_ERROR)?;
         Ok(Reader { context, input: InBuffer::around(input), in_frame: true })
     }
 
@@ -59,14 +59,14 @@ impl Reader<'_> {
             }
             let before = self.input.pos;
             let mut output = OutBuffer::around(&mut *out);
-            let hint = self.context.decompress_stream(&mut output, &mut self.input).map_err(|_| CORRUPT)?;
+            let hint = self.context.decompress_stream(&mut output, &mut self.input).map_err(|_| CORRUPT_ZSTD_ERROR)?;
             self.in_frame = hint != 0;
             let written = output.pos();
             if written > 0 {
                 return Ok(written);
             }
             if self.in_frame && self.input.pos == before {
-                return Err(CORRUPT);
+                return Err(CORRUPT_ZSTD_ERROR);
             }
         }
     }
@@ -80,7 +80,7 @@ impl Writer<'_> {
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         let mut input = InBuffer::around(input);
         while input.pos < input.src.len() {
-            out.reserve(CHUNK.min((input.src.len() - input.pos) / 2 + 64));
+            out.reserve(CHUNK_BYTES.min((input.src.len() - input.pos) / 2 + 64));
             let at = out.len();
             expect_ok(self.context.compress_stream(&mut OutBuffer::around_pos(out, at), &mut input));
         }

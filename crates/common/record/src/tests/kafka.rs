@@ -14,14 +14,14 @@ use std::ops::ControlFlow;
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
-const DIRECTORY: Uuid = Uuid(0x0102_0304_0506_0708_1112_1314_1516_1718);
+const DIRECTORY_ID: Uuid = Uuid(0x0102_0304_0506_0708_1112_1314_1516_1718);
 
 fn vectors() -> BTreeMap<&'static str, Vec<u8>> {
     let lines = include_str!("../../testdata/kafka-batches.txt").lines();
-    lines.map(|line| line.split_once(' ').unwrap()).map(|(name, text)| (name, base64(text))).collect()
+    lines.map(|line| line.split_once(' ').unwrap()).map(|(name, text)| (name, decode_base64(text))).collect()
 }
 
-fn base64(text: &str) -> Vec<u8> {
+fn decode_base64(text: &str) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (mut out, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
     for byte in text.bytes() {
@@ -35,9 +35,9 @@ fn base64(text: &str) -> Vec<u8> {
     out
 }
 
-type Owned = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
+type OwnedRecord = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
 
-fn owned(record: &RecordView<'_>) -> Owned {
+fn to_owned_record(record: &RecordView<'_>) -> OwnedRecord {
     let headers = record.headers().map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec)));
     let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
     (record.offset.0, record.timestamp.0, key, value, headers.collect())
@@ -45,18 +45,21 @@ fn owned(record: &RecordView<'_>) -> Owned {
 
 /// Reads a batch's records with each of the three record-reading methods, asserts that the results agree, and returns
 /// the records.
-fn read(name: &str, bytes: &[u8]) -> Vec<Owned> {
+fn read_records_all_ways(name: &str, bytes: &[u8]) -> Vec<OwnedRecord> {
     let (batch, rest) = BatchView::parse(bytes).unwrap();
     batch.verify_crc().unwrap();
     assert!(rest.is_empty(), "{name}");
     let mut scratch = Scratch::default();
     let all_records: Vec<_> =
-        batch.records(&mut Vec::new(), 1 << 20).unwrap().map(|record| owned(&record.unwrap())).collect();
-    let again: Vec<_> =
-        batch.records_with_scratch(&mut scratch, 1 << 20).unwrap().map(|record| owned(&record.unwrap())).collect();
+        batch.records(&mut Vec::new(), 1 << 20).unwrap().map(|record| to_owned_record(&record.unwrap())).collect();
+    let again: Vec<_> = batch
+        .records_with_scratch(&mut scratch, 1 << 20)
+        .unwrap()
+        .map(|record| to_owned_record(&record.unwrap()))
+        .collect();
     let mut visited = Vec::new();
     let done = batch.for_each_record(&mut scratch, 1 << 20, |record| {
-        visited.push(owned(record));
+        visited.push(to_owned_record(record));
         ControlFlow::Continue(())
     });
     done.unwrap();
@@ -64,7 +67,7 @@ fn read(name: &str, bytes: &[u8]) -> Vec<Owned> {
     all_records
 }
 
-fn small_records(append_time: bool) -> Vec<Owned> {
+fn small_records(append_time: bool) -> Vec<OwnedRecord> {
     let bytes = |text: &str| Some(text.as_bytes().to_vec());
     let at = |delta: i64| if append_time { NOW.0 } else { NOW.0 + delta };
     let headers = vec![("trace".to_owned(), bytes("1")), ("trace".to_owned(), None), (String::new(), bytes(""))];
@@ -75,7 +78,7 @@ fn small_records(append_time: bool) -> Vec<Owned> {
     ]
 }
 
-fn large_records() -> Vec<Owned> {
+fn large_records() -> Vec<OwnedRecord> {
     let value = |i: i32| (0..60).map(|word| format!("zone {};", (i * 7 + word) % 13)).collect::<String>();
     let record = |i: i32| {
         (
@@ -99,7 +102,7 @@ fn reads_kafka_batches_of_every_codec_and_level() {
             "large" => large_records(),
             _ => continue,
         };
-        assert_eq!(read(name, &bytes), expected, "{name}");
+        assert_eq!(read_records_all_ways(name, &bytes), expected, "{name}");
         codecs.push(BatchView::parse(&bytes).unwrap().0.header.codec().unwrap());
     }
     codecs.sort_unstable();
@@ -180,7 +183,7 @@ fn leader_change(version: i16, one: Uuid, two: Uuid) -> LeaderChange {
 fn control_batches_match_kafka_byte_for_byte() {
     let voter = Voter {
         node: NodeId(1),
-        directory_id: DIRECTORY,
+        directory_id: DIRECTORY_ID,
         endpoints: vec![VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 65_000 }],
         min_kraft_version: 0,
         max_kraft_version: 1,
@@ -195,7 +198,8 @@ fn control_batches_match_kafka_byte_for_byte() {
     ];
     let vectors = vectors();
     for (name, offset, record) in cases {
-        let built = control::batch(Offset(offset), LeaderEpoch(9), NOW, std::slice::from_ref(&record));
+        let built =
+            control::build_metadata_control_batch(Offset(offset), LeaderEpoch(9), NOW, std::slice::from_ref(&record));
         assert_eq!(built, vectors[name], "{name}");
         assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
@@ -211,7 +215,7 @@ fn control_batches_match_kafka_byte_for_byte() {
         );
         assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
-    let change = leader_change(1, DIRECTORY, Uuid(1));
+    let change = leader_change(1, DIRECTORY_ID, Uuid(1));
     assert_eq!(change.encode(), vectors["leader-change-1-value"]);
 }
 

@@ -10,16 +10,16 @@ use std::ops::ControlFlow;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 #[derive(Clone, Debug, PartialEq)]
-struct Owned {
+struct OwnedRecord {
     timestamp: i64,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-impl Owned {
-    fn from_view(record: &RecordView<'_>) -> Owned {
-        Owned {
+impl OwnedRecord {
+    fn from_view(record: &RecordView<'_>) -> OwnedRecord {
+        OwnedRecord {
             timestamp: record.timestamp.0,
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
@@ -28,7 +28,7 @@ impl Owned {
     }
 }
 
-fn bytes() -> impl Strategy<Value = Option<Vec<u8>>> {
+fn nullable_bytes_strategy() -> impl Strategy<Value = Option<Vec<u8>>> {
     prop_oneof![
         1 => Just(None),
         3 => proptest::collection::vec(any::<u8>(), 0..40).prop_map(Some),
@@ -36,15 +36,11 @@ fn bytes() -> impl Strategy<Value = Option<Vec<u8>>> {
     ]
 }
 
-fn record() -> impl Strategy<Value = Owned> {
+fn record() -> impl Strategy<Value = OwnedRecord> {
     let headers =
         proptest::collection::vec((".{0,6}", proptest::option::of(proptest::collection::vec(any::<u8>(), 0..9))), 0..3);
-    (-1_i64..i64::from(i32::MAX), bytes(), bytes(), headers).prop_map(|(timestamp, key, value, headers)| Owned {
-        timestamp,
-        key,
-        value,
-        headers,
-    })
+    (-1_i64..i64::from(i32::MAX), nullable_bytes_strategy(), nullable_bytes_strategy(), headers)
+        .prop_map(|(timestamp, key, value, headers)| OwnedRecord { timestamp, key, value, headers })
 }
 
 fn compression() -> impl Strategy<Value = Compression> {
@@ -52,7 +48,7 @@ fn compression() -> impl Strategy<Value = Compression> {
         .prop_map(|(codec, level)| Compression { codec: Codec::ALL[codec], level })
 }
 
-fn build(compression: Compression, records: &[Owned]) -> Vec<u8> {
+fn build_batch(compression: Compression, records: &[OwnedRecord]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     for record in records {
         let headers: Vec<_> =
@@ -82,18 +78,18 @@ fn policy(compression: Option<Compression>) -> ProducePolicy {
 }
 
 /// Returns all records of the batch, or the first error.
-fn read_all(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
+fn read_all(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<OwnedRecord>, BatchError> {
     let (batch, _) = BatchView::parse(bytes)?;
     batch
         .records_with_scratch(scratch, 64 << 20)?
-        .map(|record| record.map(|record| Owned::from_view(&record)))
+        .map(|record| record.map(|record| OwnedRecord::from_view(&record)))
         .collect()
 }
 
-fn read_streaming(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
+fn read_streaming(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<OwnedRecord>, BatchError> {
     let mut records = Vec::new();
     BatchView::parse(bytes)?.0.for_each_record(scratch, 8 << 20, |record| {
-        records.push(Owned::from_view(record));
+        records.push(OwnedRecord::from_view(record));
         ControlFlow::Continue(())
     })?;
     Ok(records)
@@ -135,7 +131,7 @@ proptest! {
         to in compression(),
     ) {
         let mut scratch = Scratch::default();
-        let bytes = build(from, &records);
+        let bytes = build_batch(from, &records);
         prop_assert_eq!(read_all(&bytes, &mut scratch), Ok(records.clone()));
         prop_assert_eq!(read_streaming(&bytes, &mut scratch), Ok(records.clone()));
         let policy = policy(Some(to));
@@ -150,7 +146,7 @@ proptest! {
 
     #[test]
     fn truncated_batch_is_rejected(records in proptest::collection::vec(record(), 1..4), compression in compression(), at in any::<prop::sample::Index>()) {
-        let bytes = build(compression, &records);
+        let bytes = build_batch(compression, &records);
         let truncated = &bytes[..at.index(bytes.len())];
         prop_assert!(validate(truncated, &policy(None), &mut Scratch::default()).is_err());
         prop_assert!(BatchView::parse(truncated).is_err());
@@ -170,7 +166,7 @@ proptest! {
         inside in any::<bool>(),
     ) {
         let mut scratch = Scratch::default();
-        let mut bytes = build(compression, &records);
+        let mut bytes = build_batch(compression, &records);
         if inside {
             // Mutate the records before compressing, so the compressed stream is valid but its content is not.
             let mut plain = Vec::new();
@@ -190,7 +186,7 @@ proptest! {
         check_readable_if_accepted(&fix_length_and_crc(bytes), &mut scratch)?;
         // Decoding an invalid batch must not leave the reusable codec contexts in a broken state, so a valid batch must
         // still be accepted.
-        prop_assert!(check_readable_if_accepted(&build(compression, &records), &mut scratch)?);
+        prop_assert!(check_readable_if_accepted(&build_batch(compression, &records), &mut scratch)?);
     }
 
     #[test]
@@ -205,8 +201,8 @@ proptest! {
 /// The broker must not reject a header key that is not UTF-8. Consumers decode it lossily, as Java does.
 #[test]
 fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
-    let record = Owned { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };
-    let mut bytes = build(Compression::NONE, &[record]);
+    let record = OwnedRecord { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };
+    let mut bytes = build_batch(Compression::NONE, &[record]);
     let at = bytes.len() - 3;
     assert_eq!(&bytes[at..at + 2], b"ab");
     bytes[at] = 0xff;
@@ -221,9 +217,9 @@ fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
 /// Covers attack S17 of `docs/internals/attacks.md`.
 #[test]
 fn overlong_length_varint_is_rejected() {
-    let record = Owned { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
+    let record = OwnedRecord { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
     for &codec in Codec::ALL {
-        let mut bytes = build(Compression::new(codec), std::slice::from_ref(&record));
+        let mut bytes = build_batch(Compression::new(codec), std::slice::from_ref(&record));
         let mut plain = Vec::new();
         decompress(codec, &bytes[BATCH_OVERHEAD..], 1 << 20, &mut plain).unwrap();
         plain.splice(..1, [plain[0] | 0x80, 0x80, 0x80, 0x80, 0x80, 0]);

@@ -6,7 +6,7 @@ use crate::compress::{CompressError, Reader};
 use crate::varint::{get_i32, get_i64};
 
 /// Size of the stream window in bytes. The longest varint always fits.
-pub(super) const WINDOW: usize = 16 * 1024;
+pub(super) const WINDOW_BYTES: usize = 16 * 1024;
 /// Maximum length of a varint in bytes.
 const VARINT_MAX: usize = 10;
 
@@ -42,8 +42,8 @@ impl From<&'static str> for RecordScanError {
     }
 }
 
-const DELTA: &str = "its offset delta is not consecutive";
-const TRAILING_BYTES: &str = "unexpected bytes after the last record";
+const BAD_OFFSET_DELTA_MESSAGE: &str = "its offset delta is not consecutive";
+const TRAILING_DATA_MESSAGE: &str = "unexpected bytes after the last record";
 const NEGATIVE_LENGTH: &str = "a negative length";
 
 /// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
@@ -66,7 +66,7 @@ pub(super) fn scan_slice(
             rest = after;
         }
     }
-    if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(TRAILING_BYTES))) }
+    if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE))) }
 }
 
 /// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
@@ -127,7 +127,7 @@ fn read_short_varint<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32,
 #[inline(never)]
 fn read_record_slow(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), &'static str> {
     let mut fields = FieldCursor(bytes);
-    let length = usize::try_from(fields.int()?).map_err(|_| NEGATIVE_LENGTH)?;
+    let length = usize::try_from(fields.read_varint()?).map_err(|_| NEGATIVE_LENGTH)?;
     let body = fields.take(length)?;
     Ok((read_record_body(body, index)?, fields.0))
 }
@@ -136,43 +136,50 @@ fn read_record_slow(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), 
 fn read_record_body(body: &[u8], index: i32) -> Result<ScannedRecord, &'static str> {
     let mut fields = FieldCursor(body);
     fields.take(1)?;
-    let timestamp_delta = fields.varlong()?;
-    if fields.int()? != index {
-        return Err(DELTA);
+    let timestamp_delta = fields.read_varlong()?;
+    if fields.read_varint()? != index {
+        return Err(BAD_OFFSET_DELTA_MESSAGE);
     }
-    let has_key = fields.bytes()?.is_some();
-    fields.bytes()?;
-    let headers = fields.int()?;
+    let has_key = fields.read_nullable_bytes()?.is_some();
+    fields.read_nullable_bytes()?;
+    let headers = fields.read_varint()?;
     fields.check_headers(headers)?;
     Ok(ScannedRecord { index, timestamp_delta, has_key })
 }
 
 /// Bounds on what a stream may decompress to, in bytes.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct DecompressionLimits {
     pub(super) record: usize,
     pub(super) total: usize,
 }
 
 /// Scans `count` records that must fill the decompressed stream exactly. Returns the number of bytes decompressed, even
 /// on error.
-pub(super) fn stream(
+pub(super) fn scan_stream(
     source: Reader<'_>,
-    limits: Limits,
+    limits: DecompressionLimits,
     window: &mut Vec<u8>,
     count: i32,
     mut each: impl FnMut(ScannedRecord),
 ) -> (usize, Result<(), (i32, RecordScanError)>) {
-    window.resize(WINDOW, 0);
-    let mut stream =
-        Stream { source, limits, scanned_bytes: 0, window, window_start: 0, window_end: 0, record_bytes_left: 0 };
+    window.resize(WINDOW_BYTES, 0);
+    let mut stream = StreamScanner {
+        source,
+        limits,
+        scanned_bytes: 0,
+        window,
+        window_start: 0,
+        window_end: 0,
+        record_bytes_left: 0,
+    };
     let walked = stream.scan(count, &mut each);
     (stream.scanned_bytes, walked)
 }
 
-struct Stream<'a, 'w> {
+struct StreamScanner<'a, 'w> {
     source: Reader<'a>,
-    limits: Limits,
+    limits: DecompressionLimits,
     scanned_bytes: usize,
     window: &'w mut [u8],
     window_start: usize,
@@ -181,19 +188,19 @@ struct Stream<'a, 'w> {
     record_bytes_left: usize,
 }
 
-impl Stream<'_, '_> {
+impl StreamScanner<'_, '_> {
     fn scan(&mut self, count: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), (i32, RecordScanError)> {
         for index in 0..count {
-            self.record(index, each).map_err(|error| (index, error))?;
+            self.scan_record(index, each).map_err(|error| (index, error))?;
         }
         match self.at_end() {
             Ok(true) => Ok(()),
-            Ok(false) => Err((count, RecordScanError::Malformed(TRAILING_BYTES))),
+            Ok(false) => Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE))),
             Err(error) => Err((count, error)),
         }
     }
 
-    fn record(&mut self, index: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), RecordScanError> {
+    fn scan_record(&mut self, index: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), RecordScanError> {
         let bytes = &self.window[self.window_start..self.window_end];
         if let Some((walk, after)) = read_record_fast(bytes, index)
             && bytes.len() - after.len() <= self.limits.record
@@ -203,7 +210,7 @@ impl Stream<'_, '_> {
             return Ok(());
         }
         self.record_bytes_left = usize::MAX;
-        let length = usize::try_from(self.int()?).map_err(|_| NEGATIVE_LENGTH)?;
+        let length = usize::try_from(self.read_varint()?).map_err(|_| NEGATIVE_LENGTH)?;
         if length > self.limits.record {
             return Err(RecordScanError::RecordTooLarge(length));
         }
@@ -215,13 +222,13 @@ impl Stream<'_, '_> {
         }
         self.record_bytes_left = length;
         self.skip(1)?;
-        let timestamp_delta = self.varlong()?;
-        if self.int()? != index {
-            return Err(DELTA.into());
+        let timestamp_delta = self.read_varlong()?;
+        if self.read_varint()? != index {
+            return Err(BAD_OFFSET_DELTA_MESSAGE.into());
         }
         let has_key = self.skip_bytes()?;
         self.skip_bytes()?;
-        let headers = self.int()?;
+        let headers = self.read_varint()?;
         if usize::try_from(headers).map_or(true, |headers| headers > self.record_bytes_left) {
             return Err("invalid header count".into());
         }
@@ -238,7 +245,7 @@ impl Stream<'_, '_> {
         Ok(())
     }
 
-    fn int(&mut self) -> Result<i32, RecordScanError> {
+    fn read_varint(&mut self) -> Result<i32, RecordScanError> {
         self.fill_for_varint()?;
         let found = get_i32(&self.window[self.window_start..self.window_end]);
         let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
@@ -246,7 +253,7 @@ impl Stream<'_, '_> {
         Ok(value)
     }
 
-    fn varlong(&mut self) -> Result<i64, RecordScanError> {
+    fn read_varlong(&mut self) -> Result<i64, RecordScanError> {
         self.fill_for_varint()?;
         let found = get_i64(&self.window[self.window_start..self.window_end]);
         let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
@@ -263,7 +270,7 @@ impl Stream<'_, '_> {
 
     /// Skips a length-prefixed byte array. Returns false if it is null.
     fn skip_bytes(&mut self) -> Result<bool, RecordScanError> {
-        match self.int()? {
+        match self.read_varint()? {
             -1 => Ok(false),
             len => {
                 self.skip(usize::try_from(len).map_err(|_| NEGATIVE_LENGTH)?)?;
@@ -323,7 +330,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// Encodes a record without headers, followed by unrelated bytes. A length of -1 means null.
-    fn record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
+    fn encode_record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
         let (mut body, mut bytes) = (vec![0], Vec::new());
         put_i32(&mut body, timestamp_delta);
         put_i32(&mut body, index);
@@ -345,7 +352,7 @@ mod tests {
             lengths in proptest::array::uniform2(prop_oneof![-1..4, 0..20_000]),
             following in proptest::collection::vec(0_u8..3, 16),
         ) {
-            let valid = record(timestamp_delta, index, lengths, &following);
+            let valid = encode_record(timestamp_delta, index, lengths, &following);
             prop_assert!(read_record_fast(&valid, index).is_some());
             let framing = (0..12).chain(valid.len() - 20..valid.len() - 16);
             for (at, flipped) in framing.flat_map(|at| [0, 1, 2, 4, 0x80].map(|bits| (at, bits))) {

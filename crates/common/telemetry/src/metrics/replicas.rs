@@ -8,9 +8,9 @@ pub struct ReplicaMetrics {
     /// Partitions that this node leads.
     pub leader_count: Gauge,
     /// Under-replicated partitions that this node leads.
-    pub under_replicated: Gauge,
+    pub under_replicated_partitions: Gauge,
     /// Partitions that this node leads and that are below min ISR, so they reject `acks=all`.
-    pub under_min_isr: Gauge,
+    pub under_min_isr_partitions: Gauge,
     /// Lag of the slowest follower, in records.
     pub lag_records: Gauge,
     /// Replicas added to an ISR.
@@ -29,12 +29,12 @@ pub struct ReplicaMetrics {
 
 impl ReplicaMetrics {
     /// Returns the value of the metric `name`, or `None` if it is not one of the metrics in this struct.
-    pub(super) fn value(&self, name: &str) -> Option<i64> {
+    pub(super) fn metric_value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {
             "thalweg_leader_partitions" => self.leader_count.get(),
-            "thalweg_under_replicated_partitions" => self.under_replicated.get(),
-            "thalweg_under_min_isr_partitions" => self.under_min_isr.get(),
+            "thalweg_under_replicated_partitions" => self.under_replicated_partitions.get(),
+            "thalweg_under_min_isr_partitions" => self.under_min_isr_partitions.get(),
             "thalweg_replica_lag_records" => self.lag_records.get(),
             "thalweg_isr_expansions_total" => counter(&self.isr_expansions),
             "thalweg_isr_shrinks_total" => counter(&self.isr_shrinks),
@@ -51,8 +51,8 @@ impl ReplicaMetrics {
         [&self.isr_expansions, &self.isr_shrinks, &self.leader_elections].iter().for_each(|counter| counter.add(7));
         for gauge in [
             &self.leader_count,
-            &self.under_replicated,
-            &self.under_min_isr,
+            &self.under_replicated_partitions,
+            &self.under_min_isr_partitions,
             &self.lag_records,
             &self.active_controller,
             &self.fenced_brokers,

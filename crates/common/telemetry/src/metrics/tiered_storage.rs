@@ -12,7 +12,7 @@ pub struct TieredStorageMetrics {
     /// Remote segments deleted.
     pub deleted_segments: Counter,
     /// Uploads and deletions that failed and will be retried.
-    pub failures: Counter,
+    pub upload_or_delete_failures: Counter,
     /// Bytes of batches read for consumers.
     pub read_bytes: Counter,
     /// Reads that failed.
@@ -25,13 +25,13 @@ pub struct TieredStorageMetrics {
 
 impl TieredStorageMetrics {
     /// Returns the value of the metric `name`, or `None` if it is not a tiered storage metric.
-    pub(crate) fn value(&self, name: &str) -> Option<i64> {
+    pub(crate) fn metric_value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {
             "thalweg_remote_copy_segments_total" => counter(&self.uploaded_segments),
             "thalweg_remote_copy_bytes_total" => counter(&self.uploaded_bytes),
             "thalweg_remote_delete_segments_total" => counter(&self.deleted_segments),
-            "thalweg_remote_task_errors_total" => counter(&self.failures),
+            "thalweg_remote_task_errors_total" => counter(&self.upload_or_delete_failures),
             "thalweg_remote_fetch_bytes_total" => counter(&self.read_bytes),
             "thalweg_remote_fetch_errors_total" => counter(&self.read_failures),
             "thalweg_remote_log_size_bytes" => self.bytes.get(),
@@ -43,9 +43,18 @@ impl TieredStorageMetrics {
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(crate) fn set_all_nonzero(&self) {
-        let Self { uploaded_segments, uploaded_bytes, deleted_segments, failures, read_bytes, read_failures, .. } =
-            self;
-        for counter in [uploaded_segments, uploaded_bytes, deleted_segments, failures, read_bytes, read_failures] {
+        let Self {
+            uploaded_segments,
+            uploaded_bytes,
+            deleted_segments,
+            upload_or_delete_failures,
+            read_bytes,
+            read_failures,
+            ..
+        } = self;
+        for counter in
+            [uploaded_segments, uploaded_bytes, deleted_segments, upload_or_delete_failures, read_bytes, read_failures]
+        {
             counter.add(7);
         }
         self.bytes.set(7);

@@ -5,7 +5,7 @@
 //! partition, and record lag precedes time lag. Runs of equal samples, such as those of fully consumed partitions, take
 //! almost no space.
 
-use super::{MINUTE_MS, Record};
+use super::{LagHistoryRecord, MINUTE_MS};
 use crate::level;
 use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use types::Timestamp;
 
 /// Format version, the first byte of a value. Chunks with another version are skipped.
-const VERSION: u8 = 0;
+const FORMAT_VERSION: u8 = 0;
 /// Maximum number of samples that an encoded chunk may declare. The limit exists because chunks read from the log are
 /// untrusted input.
 const MAX_SAMPLES: usize = 1 << 20;
@@ -73,7 +73,7 @@ impl ChunkKind {
         }
     }
 
-    pub(super) fn key(self, slot: i64, group: &str) -> Vec<u8> {
+    pub(super) fn record_key(self, slot: i64, group: &str) -> Vec<u8> {
         format!("{}/{slot}/{group}", self.name()).into_bytes()
     }
 }
@@ -144,16 +144,16 @@ impl Chunk {
     }
 
     pub(super) fn put_topic(&mut self, minute: i64, topic: &Arc<str>, measure: LagMeasurement) {
-        self.put(minute, topic, self.topic_row(), measure);
+        self.put_sample(minute, topic, self.topic_row(), measure);
     }
 
     pub(super) fn put_partition(&mut self, minute: i64, topic: &Arc<str>, partition: usize, measure: LagMeasurement) {
-        self.put(minute, topic, self.partition_row(partition), measure);
+        self.put_sample(minute, topic, self.partition_row(partition), measure);
     }
 
     /// Stores a lag sample. If several samples fall into the same sampling interval (a minute or an hour), the maximum
     /// is kept.
-    fn put(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
+    fn put_sample(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
         let Some(row) = row else { return };
         let length = self.kind.samples_per_row();
         let Some(step) = usize::try_from(minute.div_euclid(self.kind.step_minutes()) - self.first_step())
@@ -216,22 +216,25 @@ impl Chunk {
 
     /// Encodes the chunk as a record.
     #[must_use]
-    pub fn record(&self, group: &str) -> Record {
-        let mut value = vec![VERSION];
+    pub fn to_record(&self, group: &str) -> LagHistoryRecord {
+        let mut value = vec![FORMAT_VERSION];
         level::write_varint(u64::try_from(self.sequence).unwrap_or(0), &mut value);
         for (topic, cells) in &self.topics {
             level::write_varint(topic.len() as u64, &mut value);
             value.extend(topic.as_bytes());
             level::write_varint((cells.records.len() / self.kind.samples_per_row()) as u64, &mut value);
-            level::write(cells.records.iter().chain(&cells.time_lags).copied(), &mut value);
+            level::encode_levels(cells.records.iter().chain(&cells.time_lags).copied(), &mut value);
         }
-        Record { key: self.kind.key(self.sequence.rem_euclid(self.kind.retained_chunks()), group), value: Some(value) }
+        LagHistoryRecord {
+            key: self.kind.record_key(self.sequence.rem_euclid(self.kind.retained_chunks()), group),
+            value: Some(value),
+        }
     }
 
     /// Decodes a record into its group and chunk. Returns `None` if the record is corrupt, has another version or is
     /// not a chunk. The chunk is `None` for a tombstone.
     #[must_use]
-    pub fn read<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<Chunk>)> {
+    pub fn decode_record<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<Chunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');
         let name = parts.next()?;
         let kind = ChunkKind::ALL.into_iter().find(|kind| kind.name() == name)?;
@@ -239,7 +242,7 @@ impl Chunk {
         let group = parts.next()?;
         let Some(value) = value else { return Some((group, None)) };
         let (version, mut rest) = value.split_first()?;
-        if *version != VERSION {
+        if *version != FORMAT_VERSION {
             return None;
         }
         let sequence = i64::try_from(level::read_varint(&mut rest)?).ok()?;
@@ -252,7 +255,7 @@ impl Chunk {
             let cells = rows.checked_mul(kind.samples_per_row())?;
             cells_left = cells_left.checked_sub(cells)?;
             let mut levels = vec![0; 2 * cells];
-            level::read(&mut rest, &mut levels)?;
+            level::decode_levels(&mut rest, &mut levels)?;
             let time_lags = levels.split_off(cells);
             topics.insert(std::str::from_utf8(topic).ok()?.into(), TopicSamples { records: levels, time_lags });
         }

@@ -1,5 +1,5 @@
-use super::{Chunk, ChunkKind, GroupHistory, MINUTE_MS, Record, build_series, tombstones};
-use crate::count::{Count, Log, count};
+use super::{Chunk, ChunkKind, GroupHistory, LagHistoryRecord, MINUTE_MS, build_series, tombstones};
+use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
 use crate::scan::ReadableRecords;
 use crate::trend::LagMeasurement;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +11,10 @@ const DAY_START_MS: i64 = 1_766_448_000_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// Returns a lag of `records` unread records, the first of them written `waiting_ms` ago.
-fn lag(records: i64, waiting_ms: i64, now: i64) -> Count {
-    let log = Log { start: 0, stable_end: records, end: records };
+fn partition_lag(records: i64, waiting_ms: i64, now: i64) -> PartitionLag {
+    let log = LogOffsets { start: 0, stable_end: records, end: records };
     let oldest_timestamp = Some(Timestamp(now - waiting_ms));
-    count(
+    compute_partition_lag(
         Some(0),
         &log,
         Some(&ReadableRecords { records: records.unsigned_abs(), is_upper_bound: false, oldest_timestamp }),
@@ -22,17 +22,17 @@ fn lag(records: i64, waiting_ms: i64, now: i64) -> Count {
     )
 }
 
-fn topics(counts: &[(&str, Vec<Count>)]) -> BTreeMap<Arc<str>, Vec<Count>> {
+fn lags_by_topic(counts: &[(&str, Vec<PartitionLag>)]) -> BTreeMap<Arc<str>, Vec<PartitionLag>> {
     counts.iter().map(|(topic, counts)| ((*topic).into(), counts.clone())).collect()
 }
 
 /// A compacted log.
 #[derive(Default)]
-struct Topic(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
+struct FakeCompactedLog(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
-impl Topic {
-    fn write(&mut self, records: impl IntoIterator<Item = Record>) -> usize {
-        let write = |record: Record| {
+impl FakeCompactedLog {
+    fn write(&mut self, records: impl IntoIterator<Item = LagHistoryRecord>) -> usize {
+        let write = |record: LagHistoryRecord| {
             let bytes = record.key.len() + record.value.as_ref().map_or(0, Vec::len);
             self.0.insert(record.key, record.value);
             bytes
@@ -41,28 +41,30 @@ impl Topic {
     }
 
     fn chunks(&self, group: &str) -> Vec<Chunk> {
-        let read =
-            self.0.iter().map(|(key, value)| Chunk::read(key, value.as_deref()).expect("the chunk should decode"));
+        let read = self
+            .0
+            .iter()
+            .map(|(key, value)| Chunk::decode_record(key, value.as_deref()).expect("the chunk should decode"));
         read.filter(|(chunk_group, _)| *chunk_group == group).filter_map(|(_, chunk)| chunk).collect()
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.0.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum()
     }
 }
 
 #[test]
 fn history_has_minute_and_hour_resolution() {
-    let (mut history, mut log) = (GroupHistory::default(), Topic::default());
+    let (mut history, mut log) = (GroupHistory::default(), FakeCompactedLog::default());
     let minutes = 3 * 24 * 60 + 30;
     for minute in 0..minutes {
         let now = DAY_START_MS + minute * MINUTE_MS;
-        let sample = topics(&[("rides", vec![lag(minute, 2_000, now), lag(7, 5_000, now)])]);
-        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
+        let sample = lags_by_topic(&[("rides", vec![partition_lag(minute, 2_000, now), partition_lag(7, 5_000, now)])]);
+        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.to_record("g")));
     }
     let now = DAY_START_MS + (minutes - 1) * MINUTE_MS;
     let mut chunks = log.chunks("g");
-    chunks.extend(history.open().iter().cloned());
+    chunks.extend(history.open_chunks().iter().cloned());
     let records = |since: i64, topic| -> Vec<(Option<usize>, i64, usize, Option<u64>)> {
         let found = build_series(&chunks, now, since, topic);
         let last = |series: &super::LagSeries| series.samples.last().and_then(|measure| measure.records);
@@ -91,11 +93,11 @@ fn history_has_minute_and_hour_resolution() {
 /// The log size is bounded because record keys are reused. This holds even if two coordinators write to the log.
 #[test]
 fn log_retains_at_most_one_month() {
-    let (mut history, mut log, mut sizes) = (GroupHistory::default(), Topic::default(), BTreeSet::new());
+    let (mut history, mut log, mut sizes) = (GroupHistory::default(), FakeCompactedLog::default(), BTreeSet::new());
     for hour in 0..80 * 24 {
         let now = DAY_START_MS + hour * HOUR_MS;
-        let sample = topics(&[("rides", vec![lag(3, 100, now)])]);
-        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
+        let sample = lags_by_topic(&[("rides", vec![partition_lag(3, 100, now)])]);
+        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.to_record("g")));
         if hour > 40 * 24 {
             sizes.insert(log.0.len());
         }
@@ -107,22 +109,24 @@ fn log_retains_at_most_one_month() {
 
 #[test]
 fn new_coordinator_continues_lag_history_of_previous_coordinator() {
-    let (mut first, mut log) = (GroupHistory::default(), Topic::default());
+    let (mut first, mut log) = (GroupHistory::default(), FakeCompactedLog::default());
     let at = |minute: i64| DAY_START_MS + minute * MINUTE_MS;
-    let sample = |minute: i64| topics(&[("rides", vec![lag(100 + minute, 1_000, at(minute))])]);
+    let sample = |minute: i64| lags_by_topic(&[("rides", vec![partition_lag(100 + minute, 1_000, at(minute))])]);
     for minute in 0..34 {
-        log.write(first.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
+        log.write(first.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.to_record("g")));
     }
     // A clean shutdown writes the open chunks.
-    log.write(first.open().iter().map(|chunk| chunk.record("g")));
+    log.write(first.open_chunks().iter().map(|chunk| chunk.to_record("g")));
     let mut second = GroupHistory::default();
-    second.resume(&log.chunks("g"), Timestamp(at(36)));
+    second.restore_from_chunks(&log.chunks("g"), Timestamp(at(36)));
     assert_eq!(second.recent_totals().len(), 34);
     for minute in 36..72 {
-        log.write(second.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
+        log.write(
+            second.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.to_record("g")),
+        );
     }
     let mut chunks = log.chunks("g");
-    chunks.extend(second.open().iter().cloned());
+    chunks.extend(second.open_chunks().iter().cloned());
     let found = build_series(&chunks, at(71), 2 * HOUR_MS, None);
     assert_eq!((found.len(), found[0].samples.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
@@ -137,29 +141,33 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
 fn invalid_chunk_records_are_skipped() {
     let chunk = {
         let mut history = GroupHistory::default();
-        history.record_sample(Timestamp(DAY_START_MS), &topics(&[("rides", vec![lag(3, 100, DAY_START_MS)])]));
-        history.open()[2].clone()
+        history.record_sample(
+            Timestamp(DAY_START_MS),
+            &lags_by_topic(&[("rides", vec![partition_lag(3, 100, DAY_START_MS)])]),
+        );
+        history.open_chunks()[2].clone()
     };
-    let Record { key, value } = chunk.record("a/b");
+    let LagHistoryRecord { key, value } = chunk.to_record("a/b");
     let value = value.expect("the record should have a value");
-    assert_eq!(Chunk::read(&key, Some(&value)), Some(("a/b", Some(chunk))));
-    assert_eq!(Chunk::read(&key, None), Some(("a/b", None)));
-    assert_eq!(Chunk::read(b"other/1/g", None), None);
+    assert_eq!(Chunk::decode_record(&key, Some(&value)), Some(("a/b", Some(chunk))));
+    assert_eq!(Chunk::decode_record(&key, None), Some(("a/b", None)));
+    assert_eq!(Chunk::decode_record(b"other/1/g", None), None);
     for end in 0..value.len() {
         // A truncated value can still be valid, with fewer topics.
-        let found = Chunk::read(&key, Some(&value[..end]));
+        let found = Chunk::decode_record(&key, Some(&value[..end]));
         assert!(found.is_none() || end < 6, "{end}");
     }
     // This malformed value declares a hundred million rows.
     let huge = [&[0, 1, 1, b't'][..], &[0x80, 0xc2, 0xd7, 0x2f], &[0, 0xff, 0xff, 0x7f]].concat();
-    assert_eq!(Chunk::read(&key, Some(&huge)), None);
+    assert_eq!(Chunk::decode_record(&key, Some(&huge)), None);
 }
 
 /// Simulates a month of lag history for 100 partitions in 10 topics. Half of the partitions are fully consumed, and the
 /// lag of the other half changes by up to 20% per minute.
 #[test]
 fn encoded_lag_history_takes_at_most_two_bytes_per_sample() {
-    let (mut history, mut log, mut rng) = (GroupHistory::default(), Topic::default(), types::SeededRng::new(7));
+    let (mut history, mut log, mut rng) =
+        (GroupHistory::default(), FakeCompactedLog::default(), types::SeededRng::new(7));
     let names: Vec<Arc<str>> = (0..10).map(|at| format!("topic-number-{at}").into()).collect();
     let mut lags = [1_000_i64; 100];
     // Sample once an hour, except on the last day, the only one retained at minute resolution.
@@ -170,15 +178,19 @@ fn encoded_lag_history_takes_at_most_two_bytes_per_sample() {
             let change = i64::try_from(rng.next_u64() % 41).expect("small") - 20;
             *lag = (*lag + *lag * change / 100).clamp(100, 1_000_000);
         }
-        let count = |at: usize| if at.is_multiple_of(2) { lag(lags[at], lags[at] * 7, now) } else { lag(0, 0, now) };
+        let count = |at: usize| {
+            if at.is_multiple_of(2) { partition_lag(lags[at], lags[at] * 7, now) } else { partition_lag(0, 0, now) }
+        };
         let sample = names
             .iter()
             .enumerate()
             .map(|(topic, name)| (Arc::clone(name), (topic * 10..topic * 10 + 10).map(count).collect::<Vec<_>>()));
-        log.write(history.record_sample(Timestamp(now), &sample.collect()).iter().map(|chunk| chunk.record("group")));
+        log.write(
+            history.record_sample(Timestamp(now), &sample.collect()).iter().map(|chunk| chunk.to_record("group")),
+        );
     }
     let samples = 100 * 60 + 10 * 1_440 + 110 * 31 * 24;
-    let bytes = log.bytes();
+    let bytes = log.size_bytes();
     assert!(bytes <= 2 * samples, "{bytes} bytes for {samples} samples");
     // The history of 1,000 groups of this size must fit in 200 MB.
     assert!(1_000 * bytes <= 200_000_000, "{bytes} bytes per group");

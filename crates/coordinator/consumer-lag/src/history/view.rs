@@ -26,7 +26,7 @@ pub struct LagSeries {
 }
 
 /// A topic, or one of its partitions.
-type Row<'a> = (&'a Arc<str>, Option<usize>);
+type SeriesKey<'a> = (&'a Arc<str>, Option<usize>);
 
 /// Returns one lag series for each topic, and one for each partition of `topic`, covering the past `since_ms`
 /// milliseconds. Uses minute resolution if per-minute samples are retained for that long, and hour resolution
@@ -36,7 +36,7 @@ pub fn build_series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<
     let since_ms = since_ms.clamp(0, MONTH_MS);
     let topics = if since_ms <= DAY_MS { ChunkKind::TopicMinutes } else { ChunkKind::Hours };
     let partitions = if since_ms <= HOUR_MS { ChunkKind::PartitionMinutes } else { ChunkKind::Hours };
-    let mut found: BTreeMap<Row<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> = BTreeMap::new();
+    let mut found: BTreeMap<SeriesKey<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> = BTreeMap::new();
     for chunk in chunks {
         for (row_topic, partition, measures) in chunk.rows() {
             let kind = if partition.is_some() { partitions } else { topics };

@@ -9,13 +9,13 @@ use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, S
 
 /// A test state machine whose state is the sum of its records. Each time its timer fires, it adds 1 to the sum.
 #[derive(Default)]
-struct Counter {
+struct CounterMachine {
     sum: u64,
     /// Enables a deliberate bug that the test harness must detect: the sum changes without a record being written.
     skips_record: bool,
 }
 
-impl StateMachine for Counter {
+impl StateMachine for CounterMachine {
     type Record = u64;
     type Reply = u64;
     type Timer = u8;
@@ -31,7 +31,7 @@ impl StateMachine for Counter {
 
     fn on_timer(&mut self, now: Now, timer: &u8, effects: &mut Effects<Self>) {
         effects.append(1);
-        effects.schedule_timer(*timer, now.mono.plus_millis(1_000));
+        effects.schedule_timer(*timer, now.monotonic.plus_millis(1_000));
     }
 
     fn record_bytes(record: &u64) -> usize {
@@ -39,32 +39,32 @@ impl StateMachine for Counter {
     }
 }
 
-fn add(shard: &mut Shard<Counter>, ticket: u64, number: u64) {
+fn request_add(shard: &mut Shard<CounterMachine>, ticket: u64, number: u64) {
     shard.run_operation(|machine, effects| {
         effects.append(number);
         effects.reply(PendingRequestId(ticket), Ok(machine.sum + number));
     });
 }
 
-fn request_sum(shard: &mut Shard<Counter>, ticket: u64) {
+fn request_sum(shard: &mut Shard<CounterMachine>, ticket: u64) {
     shard.run_operation(|machine, effects| effects.reply(PendingRequestId(ticket), Ok(machine.sum)));
 }
 
-fn ready_responses(shard: &mut Shard<Counter>) -> Vec<(u64, u64)> {
+fn ready_responses(shard: &mut Shard<CounterMachine>) -> Vec<(u64, u64)> {
     let releases = shard.take_ready_responses().into_iter();
     releases.map(|release| (release.request_id.0, release.reply.expect("the request should succeed"))).collect()
 }
 
-fn open() -> Shard<Counter> {
-    let mut shard = Shard::new(Counter::default());
-    shard.open(Now { mono: Monotonic(0), wall: Timestamp(0) }, Offset(5), Offset(5));
+fn open_shard() -> Shard<CounterMachine> {
+    let mut shard = Shard::new(CounterMachine::default());
+    shard.finish_loading(Now { monotonic: Monotonic(0), wall: Timestamp(0) }, Offset(5), Offset(5));
     shard
 }
 
 #[test]
 fn response_waits_until_its_records_are_committed() {
-    let mut shard = open();
-    add(&mut shard, 1, 7);
+    let mut shard = open_shard();
+    request_add(&mut shard, 1, 7);
     assert_eq!(ready_responses(&mut shard), [], "no response should be sent while the record is only staged");
     assert_eq!(shard.take_batch().expect("one record should be staged").records, [7]);
     shard.on_appended(Offset(6));
@@ -75,10 +75,10 @@ fn response_waits_until_its_records_are_committed() {
 
 #[test]
 fn read_only_response_waits_for_uncommitted_state() {
-    let mut shard = open();
+    let mut shard = open_shard();
     request_sum(&mut shard, 1);
     assert_eq!(ready_responses(&mut shard), [(1, 0)], "the response should be immediate when everything is committed");
-    add(&mut shard, 2, 7);
+    request_add(&mut shard, 2, 7);
     request_sum(&mut shard, 3);
     assert!(shard.take_batch().is_some());
     request_sum(&mut shard, 4);
@@ -91,13 +91,13 @@ fn read_only_response_waits_for_uncommitted_state() {
 
 #[test]
 fn requests_during_in_flight_batch_share_the_next_batch() {
-    let mut shard = open();
-    add(&mut shard, 1, 1);
+    let mut shard = open_shard();
+    request_add(&mut shard, 1, 1);
     assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").records, [1]);
-    add(&mut shard, 2, 2);
+    request_add(&mut shard, 2, 2);
     assert!(shard.take_batch().is_none(), "no batch should be returned while one is being appended");
     shard.on_appended(Offset(6));
-    add(&mut shard, 3, 3);
+    request_add(&mut shard, 3, 3);
     assert!(shard.take_batch().is_none(), "no batch should be returned until the first one is committed");
     shard.on_high_watermark(Offset(6));
     assert_eq!(shard.take_batch().expect("now").records, [2, 3]);
@@ -110,16 +110,16 @@ fn requests_during_in_flight_batch_share_the_next_batch() {
 
 #[test]
 fn full_batch_is_returned_without_waiting_for_previous_batch_to_commit() {
-    let mut shard = open();
-    add(&mut shard, 1, 1);
+    let mut shard = open_shard();
+    request_add(&mut shard, 1, 1);
     assert!(shard.take_batch().is_some());
     shard.on_appended(Offset(6));
     for ticket in 2..5 {
-        add(&mut shard, ticket, 300_000);
+        request_add(&mut shard, ticket, 300_000);
     }
     assert_eq!(shard.take_batch().expect("a full batch should be available").records, [300_000]);
     shard.on_appended(Offset(7));
-    add(&mut shard, 5, 10_000_000);
+    request_add(&mut shard, 5, 10_000_000);
     assert_eq!(shard.take_batch().expect("another full batch should be available").records.len(), 1);
     shard.on_appended(Offset(8));
     assert_eq!(shard.take_batch().expect("still").records.len(), 1);
@@ -132,10 +132,10 @@ fn full_batch_is_returned_without_waiting_for_previous_batch_to_commit() {
 /// log then held a member's removal but not the epoch bump that reassigns the member's partitions.
 #[test]
 fn operation_is_written_in_one_batch() {
-    let mut shard = open();
-    add(&mut shard, 1, 300_000);
+    let mut shard = open_shard();
+    request_add(&mut shard, 1, 300_000);
     shard.run_operation(|_, effects| (0..3).for_each(|_| effects.append(200_000)));
-    add(&mut shard, 2, 7);
+    request_add(&mut shard, 2, 7);
     assert_eq!(shard.take_batch().expect("a full batch should be available").records, [300_000]);
     shard.on_appended(Offset(6));
     assert_eq!(shard.take_batch().expect("an oversized record should get its own batch").records, [200_000; 3]);
@@ -146,7 +146,7 @@ fn operation_is_written_in_one_batch() {
 
 #[test]
 fn operation_with_atomic_parts_can_span_batches() {
-    let mut shard = open();
+    let mut shard = open_shard();
     shard.run_operation(|_, effects| {
         for number in [200_000, 200_001, 200_002] {
             effects.append(number);
@@ -163,13 +163,13 @@ fn operation_with_atomic_parts_can_span_batches() {
 /// transaction has ended.
 #[test]
 fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
-    let mut shard = open();
+    let mut shard = open_shard();
     let transaction = (ProducerId(7), ProducerEpoch(0));
     let end = TransactionEnd { transaction, outcome: TransactionOutcome::Commit, coordinator_epoch: 3 };
-    add(&mut shard, 1, 1);
+    request_add(&mut shard, 1, 1);
     assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").kind, BatchKind::Plain);
     shard.on_appended(Offset(6));
-    add(&mut shard, 2, 2);
+    request_add(&mut shard, 2, 2);
     assert!(shard.take_batch().is_none(), "no batch should be returned until the first one is committed");
     shard.run_operation(|_, effects| {
         effects.append_in_transaction(3, transaction);
@@ -177,7 +177,7 @@ fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
         effects.end_atomic_part();
         effects.end_transaction(end);
     });
-    add(&mut shard, 3, 5);
+    request_add(&mut shard, 3, 5);
     let mut batches = Vec::new();
     while let Some(batch) = shard.take_batch() {
         batches.push((batch.records, batch.kind));
@@ -189,7 +189,7 @@ fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
 
 #[test]
 fn post_commit_action_waits_for_commit() {
-    let mut shard = open();
+    let mut shard = open_shard();
     shard.run_operation(|_, effects| effects.after_commit("nothing to wait for"));
     assert_eq!(shard.take_actions(), ["nothing to wait for"]);
     shard.run_operation(|_, effects| {
@@ -205,23 +205,26 @@ fn post_commit_action_waits_for_commit() {
 
 #[test]
 fn high_watermark_never_decreases() {
-    let mut shard = open();
-    add(&mut shard, 1, 1);
+    let mut shard = open_shard();
+    request_add(&mut shard, 1, 1);
     assert!(shard.take_batch().is_some());
     shard.on_high_watermark(Offset(3));
     shard.on_appended(Offset(6));
     request_sum(&mut shard, 2);
     assert_eq!(ready_responses(&mut shard), []);
-    assert_eq!(shard.deferred.front().map(|(condition, _)| *condition), Some(ReleaseCondition::Committed(Offset(6))));
+    assert_eq!(
+        shard.deferred_events.front().map(|(condition, _)| *condition),
+        Some(ReleaseCondition::Committed(Offset(6)))
+    );
 }
 
 #[test]
 fn timers_fire_and_their_records_are_staged() {
-    let mut shard = open();
+    let mut shard = open_shard();
     shard.run_operation(|_, effects| effects.schedule_timer(1, Monotonic(5)));
-    shard.tick(Now { mono: Monotonic(4), wall: Timestamp(0) });
+    shard.tick(Now { monotonic: Monotonic(4), wall: Timestamp(0) });
     assert_eq!(shard.staged_len(), 0);
-    shard.tick(Now { mono: Monotonic(5), wall: Timestamp(0) });
+    shard.tick(Now { monotonic: Monotonic(5), wall: Timestamp(0) });
     assert_eq!((shard.staged_len(), shard.machine().sum), (1, 1));
     assert_eq!(shard.next_deadline(), Some(Monotonic(5).plus_millis(1_000)));
 }
@@ -231,23 +234,23 @@ struct CounterDriver {
 }
 
 impl TestDriver for CounterDriver {
-    type Machine = Counter;
+    type Machine = CounterMachine;
 
-    fn new_machine(&mut self) -> Counter {
-        Counter { sum: 0, skips_record: self.skips_record }
+    fn new_machine(&mut self) -> CounterMachine {
+        CounterMachine { sum: 0, skips_record: self.skips_record }
     }
 
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
-        machine: &mut Counter,
+        machine: &mut CounterMachine,
         now: Now,
         ticket: PendingRequestId,
-        effects: &mut Effects<Counter>,
+        effects: &mut Effects<CounterMachine>,
     ) {
         let number = rng.below(10);
         match rng.below(4) {
-            0 => effects.schedule_timer(1, now.mono.plus_millis(50)),
+            0 => effects.schedule_timer(1, now.monotonic.plus_millis(50)),
             1 if machine.skips_record => machine.sum += 1,
             _ => effects.append(number),
         }
@@ -264,7 +267,7 @@ impl TestDriver for CounterDriver {
 
     fn on_restart(&mut self) {}
 
-    fn check_same_state(&self, live: &Counter, folded: &Counter) -> Result<(), String> {
+    fn check_same_state(&self, live: &CounterMachine, folded: &CounterMachine) -> Result<(), String> {
         if live.sum == folded.sum {
             Ok(())
         } else {

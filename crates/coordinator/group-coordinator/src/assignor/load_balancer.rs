@@ -6,7 +6,7 @@
 //! same way. No step needs a search, and members are chosen in the same order as in Kafka.
 
 /// The number of partitions of each member, by its index.
-pub(super) type Loads = [usize];
+pub(super) type MemberLoads = [usize];
 
 pub(super) struct MemberLoadBalancer {
     /// Members sorted by load, then by index. Members within the high range may be swapped.
@@ -28,10 +28,10 @@ pub(super) struct MemberLoadBalancer {
 
 impl MemberLoadBalancer {
     /// Sorts `members` by load. Returns `None` if there are none.
-    pub(super) fn new(members: &[usize], loads: &Loads) -> Option<Self> {
+    pub(super) fn new(members: &[usize], loads: &MemberLoads) -> Option<Self> {
         let mut sorted_members = members.to_vec();
         sorted_members.sort_unstable_by_key(|member| (loads[*member], *member));
-        let (low, high) = (level(loads[*sorted_members.first()?]), level(loads[*sorted_members.last()?]));
+        let (low, high) = (load_to_i64(loads[*sorted_members.first()?]), load_to_i64(loads[*sorted_members.last()?]));
         Some(Self {
             low_end: 0,
             low_next: 0,
@@ -51,10 +51,14 @@ impl MemberLoadBalancer {
     }
 
     /// Returns the least loaded member and assumes that it receives one partition.
-    pub(super) fn next_low(&mut self, loads: &Loads) -> usize {
+    pub(super) fn next_low(&mut self, loads: &MemberLoads) -> usize {
         if self.low_next >= self.low_end {
             self.low_level += 1;
-            while self.sorted_members.get(self.low_end).is_some_and(|member| level(loads[*member]) == self.low_level) {
+            while self
+                .sorted_members
+                .get(self.low_end)
+                .is_some_and(|member| load_to_i64(loads[*member]) == self.low_level)
+            {
                 self.low_end += 1;
             }
             self.low_next = 0;
@@ -65,16 +69,17 @@ impl MemberLoadBalancer {
     }
 
     /// Returns the most loaded member that is not excluded and assumes that it gives up one partition.
-    pub(super) fn next_high(&mut self, loads: &Loads) -> Option<usize> {
+    pub(super) fn next_high(&mut self, loads: &MemberLoads) -> Option<usize> {
         if self.high_next <= self.high_start {
             let is_empty = self.high_end <= self.high_start;
             match self.high_start.checked_sub(1) {
                 // All of the most loaded members were excluded because they have no partition to give up. Continue with
                 // the next most loaded member, however much lower its load is.
-                Some(below) if is_empty => self.high_level = level(loads[self.sorted_members[below]]),
+                Some(below) if is_empty => self.high_level = load_to_i64(loads[self.sorted_members[below]]),
                 _ => self.high_level -= 1,
             }
-            while self.high_start > 0 && level(loads[self.sorted_members[self.high_start - 1]]) == self.high_level {
+            while self.high_start > 0 && load_to_i64(loads[self.sorted_members[self.high_start - 1]]) == self.high_level
+            {
                 self.high_start -= 1;
             }
             self.high_next = self.high_end;
@@ -84,12 +89,12 @@ impl MemberLoadBalancer {
     }
 
     /// Excludes the member just returned by [`MemberLoadBalancer::next_high`], because it has no partition to give up.
-    pub(super) fn exclude_last_high(&mut self) {
+    pub(super) fn exclude_last_most_loaded(&mut self) {
         self.high_end -= 1;
         self.sorted_members.swap(self.high_next, self.high_end);
     }
 }
 
-fn level(load: usize) -> i64 {
+fn load_to_i64(load: usize) -> i64 {
     i64::try_from(load).unwrap_or(i64::MAX)
 }

@@ -12,7 +12,7 @@ use types::Uuid;
 struct TopicRangeState {
     min_quota: usize,
     /// Number of members that still get one partition more than the minimum.
-    members_with_extra: usize,
+    extra_partitions_left: usize,
     next: i32,
 }
 
@@ -32,15 +32,18 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         .into_iter()
         .map(|(topic, count)| {
             let partitions = group.partition_count(topic);
-            (topic, TopicRangeState { min_quota: partitions / count, members_with_extra: partitions % count, next: 0 })
+            (
+                topic,
+                TopicRangeState { min_quota: partitions / count, extra_partitions_left: partitions % count, next: 0 },
+            )
         })
         .collect();
     let assignments = members.into_iter().map(|(id, member)| {
         let mut assigned = TopicPartitions::new();
         for topic in member.topics {
             let Some(topic_state) = deals.get_mut(topic) else { continue };
-            let share = topic_state.min_quota + usize::from(topic_state.members_with_extra > 0);
-            topic_state.members_with_extra = topic_state.members_with_extra.saturating_sub(1);
+            let share = topic_state.min_quota + usize::from(topic_state.extra_partitions_left > 0);
+            topic_state.extra_partitions_left = topic_state.extra_partitions_left.saturating_sub(1);
             if share > 0 {
                 assigned.insert(*topic, (topic_state.next..).take(share).collect());
                 topic_state.next += i32::try_from(share).expect("a partition count should fit in an i32");

@@ -74,10 +74,12 @@ impl TestGroup {
         for (from, topics) in assignment {
             for topic in topics.keys() {
                 let takers = self.members.iter().filter(|(_, member)| member.topics.contains(topic));
-                let least =
-                    takers.map(|(id, _)| size(assignment, id)).min().expect("the owner should subscribe to the topic");
+                let least = takers
+                    .map(|(id, _)| assigned_partition_count(assignment, id))
+                    .min()
+                    .expect("the owner should subscribe to the topic");
                 assert!(
-                    size(assignment, from) <= least + 1,
+                    assigned_partition_count(assignment, from) <= least + 1,
                     "{context}: a partition of {topic} should have moved away from {from}"
                 );
             }
@@ -85,11 +87,11 @@ impl TestGroup {
     }
 }
 
-fn size(assignment: &GroupAssignment, id: &str) -> usize {
+fn assigned_partition_count(assignment: &GroupAssignment, id: &str) -> usize {
     assignment.get(id).map_or(0, |topics| topics.values().map(BTreeSet::len).sum())
 }
 
-fn id(number: u64) -> String {
+fn member_id(number: u64) -> String {
     format!("m{number:03}")
 }
 
@@ -100,7 +102,7 @@ fn random_group(rng: &mut SeededRng, is_mixed: bool) -> TestGroup {
     let mut world = TestGroup { members: BTreeMap::new(), partition_counts };
     for number in 0..1 + rng.below(12) {
         let member = random_member(rng, &world.partition_counts, is_mixed);
-        world.members.insert(id(number), member);
+        world.members.insert(member_id(number), member);
     }
     world
 }
@@ -118,7 +120,7 @@ fn random_member(rng: &mut SeededRng, counts: &BTreeMap<Uuid, i32>, is_mixed: bo
 }
 
 /// Applies a random change: a member leaves or joins, or a topic gains a partition.
-fn change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
+fn apply_random_change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
     match rng.below(3) {
         0 if world.members.len() > 1 => {
             let at = usize::try_from(rng.below(world.members.len() as u64)).expect("few");
@@ -131,7 +133,7 @@ fn change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
         }
         _ => {
             let member = random_member(rng, &world.partition_counts, is_mixed);
-            world.members.insert(id(100 + rng.below(800)), member);
+            world.members.insert(member_id(100 + rng.below(800)), member);
         }
     }
 }
@@ -145,7 +147,7 @@ fn uniform_assignor_is_balanced_complete_and_sticky() {
             let context = format!("seed {seed}, step {step}");
             let assignment = world.assign(AssignorKind::Uniform);
             world.check_complete(&assignment, &context);
-            let sizes: Vec<usize> = world.members.keys().map(|id| size(&assignment, id)).collect();
+            let sizes: Vec<usize> = world.members.keys().map(|id| assigned_partition_count(&assignment, id)).collect();
             let (least, most) = (sizes.iter().min().expect("one"), sizes.iter().max().expect("one"));
             assert!(most - least <= 1, "{context}: {sizes:?}");
             for (id, member) in &world.members {
@@ -166,7 +168,7 @@ fn uniform_assignor_is_balanced_complete_and_sticky() {
                 assignment,
                 "{context}: assigning again should move nothing"
             );
-            change(&mut rng, &mut world, false);
+            apply_random_change(&mut rng, &mut world, false);
         }
     }
 }
@@ -187,7 +189,7 @@ fn heterogeneous_uniform_is_complete_and_locally_balanced() {
                 assignment,
                 "{context}: assigning again should move nothing"
             );
-            change(&mut rng, &mut world, true);
+            apply_random_change(&mut rng, &mut world, true);
         }
     }
 }
@@ -255,13 +257,13 @@ fn five_hundred_members_share_many_partitions_evenly() {
     let topics: BTreeSet<Uuid> = partition_counts.keys().copied().collect();
     let member = Member { instance: None, topics, assigned: BTreeMap::new() };
     let mut world =
-        TestGroup { members: (0..500).map(|number| (id(number), member.clone())).collect(), partition_counts };
+        TestGroup { members: (0..500).map(|number| (member_id(number), member.clone())).collect(), partition_counts };
     let assignment = world.assign(AssignorKind::Uniform);
-    assert!(world.members.keys().all(|id| size(&assignment, id) == 2));
+    assert!(world.members.keys().all(|id| assigned_partition_count(&assignment, id) == 2));
     world.apply_assignment(&assignment);
-    world.members.remove(&id(7));
+    world.members.remove(&member_id(7));
     let after = world.assign(AssignorKind::Uniform);
-    let moved: usize = world.members.keys().map(|id| size(&after, id)).sum::<usize>()
+    let moved: usize = world.members.keys().map(|id| assigned_partition_count(&after, id)).sum::<usize>()
         - world
             .members
             .iter()

@@ -14,7 +14,7 @@ use types::Uuid;
 /// Maximum number of balancing passes over all topics, as in Kafka. Two are almost always enough.
 const MAX_BALANCE_PASSES: usize = 16;
 
-struct Topic {
+struct TopicAssignmentState {
     id: Uuid,
     /// The indexes of the members that subscribe to the topic, in ascending order.
     subscribers: Vec<usize>,
@@ -25,8 +25,8 @@ struct Topic {
 struct AssignmentBuilder<'a> {
     ids: Vec<&'a str>,
     /// The number of partitions of each member, by index.
-    loads: Vec<usize>,
-    topics: Vec<Topic>,
+    member_loads: Vec<usize>,
+    topics: Vec<TopicAssignmentState>,
 }
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
@@ -36,7 +36,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     }
     builder.retain_current(group);
     builder.topics.sort_unstable_by(cmp_partitions_per_subscriber);
-    builder.topics.iter_mut().for_each(|topic| assign_unassigned(topic, &mut builder.loads));
+    builder.topics.iter_mut().for_each(|topic| assign_unassigned(topic, &mut builder.member_loads));
     builder.balance();
     builder.finish()
 }
@@ -48,14 +48,14 @@ impl<'a> AssignmentBuilder<'a> {
         for (index, member) in group.members.values().enumerate() {
             member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(index));
         }
-        let topics = subscribers.into_iter().map(|(id, subscribers)| Topic {
+        let topics = subscribers.into_iter().map(|(id, subscribers)| TopicAssignmentState {
             id,
             subscribers,
             owners: vec![None; group.partition_count(id)],
         });
         Self {
             ids: group.members.keys().copied().collect(),
-            loads: vec![0; group.members.len()],
+            member_loads: vec![0; group.members.len()],
             topics: topics.collect(),
         }
     }
@@ -73,7 +73,7 @@ impl<'a> AssignmentBuilder<'a> {
                         .and_then(|partition_index| self.topics[at].owners.get_mut(partition_index));
                     if let Some(owner @ None) = owner {
                         *owner = Some(index);
-                        self.loads[index] += 1;
+                        self.member_loads[index] += 1;
                     }
                 }
             }
@@ -83,7 +83,7 @@ impl<'a> AssignmentBuilder<'a> {
     fn balance(&mut self) {
         for _ in 0..MAX_BALANCE_PASSES {
             let shared = self.topics.iter_mut().filter(|topic| topic.subscribers.len() > 1);
-            let moved: usize = shared.map(|topic| balance_topic(topic, &mut self.loads)).sum();
+            let moved: usize = shared.map(|topic| balance_topic(topic, &mut self.member_loads)).sum();
             if moved == 0 {
                 return;
             }
@@ -103,7 +103,7 @@ impl<'a> AssignmentBuilder<'a> {
     }
 }
 
-fn cmp_partitions_per_subscriber(a: &Topic, b: &Topic) -> Ordering {
+fn cmp_partitions_per_subscriber(a: &TopicAssignmentState, b: &TopicAssignmentState) -> Ordering {
     // Compare partitions per subscriber by cross-multiplying, to avoid a division.
     let (of_a, of_b) = (a.owners.len() * b.subscribers.len(), b.owners.len() * a.subscribers.len());
     of_b.cmp(&of_a)
@@ -118,7 +118,7 @@ fn java_uuid_sort_key(id: Uuid) -> (i64, i64) {
 }
 
 /// Assigns a topic's unassigned partitions to its least loaded subscribers.
-fn assign_unassigned(topic: &mut Topic, loads: &mut [usize]) {
+fn assign_unassigned(topic: &mut TopicAssignmentState, loads: &mut [usize]) {
     let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return };
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
         let to = levels.next_low(loads);
@@ -129,7 +129,7 @@ fn assign_unassigned(topic: &mut Topic, loads: &mut [usize]) {
 
 /// Moves a topic's partitions from its most loaded to its least loaded subscribers while that improves the balance.
 /// Returns the number moved.
-fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
+fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize {
     let of_subscribers = || topic.subscribers.iter().map(|member| loads[*member]);
     let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else { return 0 };
     if high - low <= 1 {
@@ -166,7 +166,7 @@ fn next_to_move(
         if let Some(partition) = owned.get_mut(&from).and_then(Vec::pop) {
             return Some((from, partition));
         }
-        levels.exclude_last_high();
+        levels.exclude_last_most_loaded();
     }
     None
 }

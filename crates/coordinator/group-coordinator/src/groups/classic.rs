@@ -37,13 +37,13 @@ pub(crate) use join::{MEMBER_ID_REQUIRED_MIN_VERSION, join};
 pub(crate) use leave::leave;
 pub use member::Member;
 use member::ProtocolSupportCounts;
-pub(crate) use member::protocols;
+pub(crate) use member::copy_protocols;
 pub(crate) use sync::{heartbeat, sync};
 pub(crate) use timers::{on_loaded, on_timer};
 
 use crate::group_id::GroupId;
 use crate::groups::{Groups, Timer};
-use crate::rebalance_history::{Owners, RebalanceHistories};
+use crate::rebalance_history::{PartitionOwners, RebalanceHistories};
 use crate::record::RECORD_BYTES_MAX;
 use crate::{EventCounters, Record, Settings, error_from_code};
 use coordinator_core::{Effects, Now};
@@ -140,11 +140,11 @@ impl StepContext<'_> {
     }
 
     fn deadline_after_ms(&self, ms: i32) -> Monotonic {
-        self.now.mono.plus_millis(i64::from(ms))
+        self.now.monotonic.plus_millis(i64::from(ms))
     }
 
     fn record_event(&mut self, event: String) {
-        self.history.event(&self.id, self.now, event);
+        self.history.record_event(&self.id, self.now, event);
     }
 }
 
@@ -284,16 +284,18 @@ impl ClassicGroup {
     }
 
     /// Returns the subscribed topics, if the members are consumers and their subscriptions can be parsed.
-    pub(crate) fn subscribed(&self) -> Option<&BTreeSet<String>> {
+    pub(crate) fn known_subscribed_topics(&self) -> Option<&BTreeSet<String>> {
         self.subscribed.as_ref()
     }
 
     /// Returns the owner of each partition, if the members are consumers and their assignments can be parsed.
-    pub(crate) fn owners(&self) -> Owners {
-        let mut owners = Owners::new();
+    pub(crate) fn partition_owners(&self) -> PartitionOwners {
+        let mut owners = PartitionOwners::new();
         for (id, member) in self.members.iter().filter(|_| self.uses_consumer_protocol()) {
             let id: Arc<str> = id.as_str().into();
-            let Ok(assigned) = consumer_protocol::assigned_partitions(&member.assignment) else { return Owners::new() };
+            let Ok(assigned) = consumer_protocol::assigned_partitions(&member.assignment) else {
+                return PartitionOwners::new();
+            };
             for (topic, partitions) in assigned {
                 let topic: Arc<str> = topic.into();
                 owners
@@ -316,7 +318,7 @@ impl ClassicGroup {
     }
 
     /// Returns the group's metadata record.
-    pub(crate) fn record(&self, id: &str) -> Record {
+    pub(crate) fn metadata_record(&self, id: &str) -> Record {
         let members = self.members.iter().map(|(id, member)| MemberMetadata {
             member_id: Cow::Owned(id.clone()),
             group_instance_id: member.instance_id.clone().map(Cow::Owned),
@@ -344,7 +346,7 @@ impl ClassicGroup {
 
     /// Returns whether the group's record is within the size limit.
     fn fits_in_record(&self, id: &str) -> bool {
-        self.record(id).encoded_len() <= RECORD_BYTES_MAX
+        self.metadata_record(id).encoded_len() <= RECORD_BYTES_MAX
     }
 
     /// Returns a new group's initial record, without a protocol, generation or members.

@@ -19,7 +19,7 @@
 //! - The target epoch never exceeds the group epoch.
 //! - A partition has one owner at a time, and is reassigned only when its owner stops reporting it or is removed.
 //!
-//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`Sessions`] and
+//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`ConsumerRuntimeState`] and
 //! restart when a shard loads.
 //!
 //! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
@@ -44,7 +44,7 @@ pub(crate) mod test_support;
 mod validate;
 
 pub use fence::TopicAuthorizer;
-pub(crate) use fence::{Sessions, on_loaded, on_timer};
+pub(crate) use fence::{ConsumerRuntimeState, on_loaded, on_timer};
 pub(crate) use hash::TopicHashes;
 pub(crate) use heartbeat::heartbeat;
 pub use member::{Member, MemberState, OwnedPartitions};
@@ -54,7 +54,7 @@ pub(crate) use step::ConfigOverrides;
 pub(crate) use step::{Config, GroupConfigOverrides, StepContext};
 
 use crate::assignor::TopicPartitions;
-use crate::rebalance_history::Owners;
+use crate::rebalance_history::PartitionOwners;
 use crate::record::Record;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,7 @@ use std::sync::Arc;
 use types::Uuid;
 
 /// The member epoch that signals leaving the group.
-pub(crate) const LEAVE: i32 = -1;
+pub(crate) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch that signals a static member leaving temporarily.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
@@ -158,7 +158,7 @@ impl ConsumerGroup {
 
     /// Returns a member's target assignment.
     #[must_use]
-    pub fn target(&self, member: &str) -> Option<&TopicPartitions> {
+    pub fn target_assignment(&self, member: &str) -> Option<&TopicPartitions> {
         self.target_assignments.get(member)
     }
 
@@ -229,13 +229,13 @@ impl ConsumerGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name)
     }
 
-    fn regex_subscribers(&self, regex: &str) -> usize {
+    fn regex_subscriber_count(&self, regex: &str) -> usize {
         self.regex_subscribers.get(regex).copied().unwrap_or(0)
     }
 
     /// Returns the owner of each partition, for the rebalance history.
-    pub(crate) fn owned(&self, image: &MetadataImage) -> Owners {
-        let mut owners = Owners::new();
+    pub(crate) fn partition_owners(&self, image: &MetadataImage) -> PartitionOwners {
+        let mut owners = PartitionOwners::new();
         for (id, member) in &self.members {
             let id: Arc<str> = id.as_str().into();
             for (topic, partition) in member.all_partitions() {

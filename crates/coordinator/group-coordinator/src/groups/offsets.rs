@@ -16,7 +16,7 @@ use types::{ProducerId, Uuid};
 
 /// An offset that a group has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The offset of the next record to consume.
     pub offset: i64,
     /// Leader epoch of the last consumed record, or -1 if the client did not send it (KIP-320).
@@ -35,7 +35,7 @@ pub struct Committed {
 }
 
 /// Committed offsets by topic and partition.
-pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, Committed>>;
+pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, CommittedOffset>>;
 
 /// Group, topic and partition.
 type GroupTopicPartition = (Box<str>, Box<str>, i32);
@@ -45,7 +45,7 @@ type GroupTopicPartition = (Box<str>, Box<str>, i32);
 pub struct Offsets {
     by_group: BTreeMap<Box<str>, TopicOffsets>,
     /// Offsets of open transactions, by producer.
-    pending: BTreeMap<ProducerId, BTreeMap<GroupTopicPartition, Committed>>,
+    pending: BTreeMap<ProducerId, BTreeMap<GroupTopicPartition, CommittedOffset>>,
     applied: u64,
 }
 
@@ -72,7 +72,7 @@ impl Offsets {
     ) {
         self.applied += 1;
         let Some(value) = value else { return self.remove(&key.group, &key.topic, key.partition) };
-        let committed = Committed {
+        let committed = CommittedOffset {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
             metadata: (&*value.metadata).into(),
@@ -90,7 +90,7 @@ impl Offsets {
         }
     }
 
-    fn put(&mut self, group: &str, topic: &str, partition: i32, committed: Committed) {
+    fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) {
         // Look up the existing entry first to avoid allocating new map keys, because a group commits the same
         // partitions repeatedly.
         if let Some(known) = self.by_group.get_mut(group) {
@@ -136,7 +136,7 @@ impl Offsets {
 
     /// Returns a group's committed offset for a partition.
     #[must_use]
-    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
+    pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.by_group.get(group)?.get(topic)?.get(&partition)
     }
 
@@ -183,7 +183,7 @@ impl Offsets {
     /// no tombstone, because they belong to another topic with the same name.
     pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
         let mut records = Vec::new();
-        let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == id;
+        let is_its = |committed: &CommittedOffset| committed.topic_id == Uuid::ZERO || committed.topic_id == id;
         for (group, topics) in &self.by_group {
             let partitions = topics.get(topic).into_iter().flatten().filter(|(_, committed)| is_its(committed));
             records.extend(partitions.map(|(partition, _)| tombstone(group, topic, *partition)));

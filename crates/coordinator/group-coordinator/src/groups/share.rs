@@ -25,13 +25,13 @@ mod step;
 mod target;
 
 pub(crate) use configs::Configs;
-pub use heartbeat::Heartbeat;
+pub use heartbeat::HeartbeatOutcome;
 pub(crate) use heartbeat::heartbeat;
 pub use member::Member;
-pub use offsets::{AlterOffsetsResult, Deleted};
+pub use offsets::{AlterOffsetsResult, ShareStateDeletion};
 pub use soft_state::SoftState;
 pub(crate) use soft_state::{on_loaded, on_timer};
-pub use states::{Initialize, PartitionsByTopicId, StatePartitionMetadata};
+pub use states::{InitializeStateRequest, PartitionsByTopicId, StatePartitionMetadata};
 pub(crate) use step::StepContext;
 
 use crate::assignor::TopicPartitions;
@@ -41,11 +41,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode};
 
 /// The member epoch that signals leaving the group.
-const LEAVE: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The group type and protocol type of share groups.
-pub(crate) const TYPE: &str = "share";
+pub(crate) const GROUP_TYPE: &str = "share";
 /// The name of the only assignor.
-const ASSIGNOR: &str = "simple";
+const ASSIGNOR_NAME: &str = "simple";
 
 /// A group of the share protocol.
 #[derive(Clone, Debug, PartialEq)]

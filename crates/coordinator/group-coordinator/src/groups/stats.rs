@@ -58,7 +58,7 @@ impl Groups {
     }
 
     /// Adds this shard's groups and offsets to `counts`. Scans every group.
-    pub fn count(&self, counts: &mut GroupCounts) {
+    pub fn add_to_counts(&self, counts: &mut GroupCounts) {
         for group in self.groups.values() {
             let in_state = match group {
                 Group::Classic(group) => counts.classic.entry(group.state().name()),

@@ -39,13 +39,13 @@ pub(crate) struct StepContext<'a, C> {
 
 impl<C> StepContext<'_, C> {
     /// Applies a record to the group and appends it to the log.
-    pub(crate) fn record(&mut self, group: &mut impl ReplayableGroup, record: Record) {
+    pub(crate) fn apply_and_append(&mut self, group: &mut impl ReplayableGroup, record: Record) {
         group.apply(&record);
         self.effects.append_applied(record);
     }
 
     pub(crate) fn record_rebalance_event(&mut self, event: String) {
-        self.rebalance_history.event(&self.id, self.now, event);
+        self.rebalance_history.record_event(&self.id, self.now, event);
     }
 
     /// Returns the age of `timestamp` in ms.
@@ -62,6 +62,6 @@ impl<C> StepContext<'_, C> {
     }
 
     pub(crate) fn deadline_in_ms(&self, ms: i32) -> Monotonic {
-        self.now.mono.plus_millis(i64::from(ms))
+        self.now.monotonic.plus_millis(i64::from(ms))
     }
 }

@@ -54,12 +54,12 @@ use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
 use std::collections::BTreeMap;
 
 /// The member epoch that signals leaving the group.
-const LEAVE: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The member epoch that signals a static member leaving temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The group type and protocol type of streams groups.
-pub(crate) const TYPE: &str = "streams";
+pub(crate) const GROUP_TYPE: &str = "streams";
 
 /// A group of the streams protocol.
 #[derive(Clone, Debug, PartialEq)]
@@ -143,7 +143,7 @@ impl StreamsGroup {
 
     /// Returns a member's target assignment.
     #[must_use]
-    pub fn target(&self, member: &str) -> Option<&Tasks> {
+    pub fn target_assignment(&self, member: &str) -> Option<&Tasks> {
         self.target_assignments.get(member)
     }
 
@@ -190,7 +190,7 @@ impl StreamsGroup {
 
     /// Returns whether a change to `topic` can affect the configured topology.
     pub(crate) fn depends_on(&self, topic: &str) -> bool {
-        self.topology.as_ref().is_some_and(|known| topology::required(known).contains(topic))
+        self.topology.as_ref().is_some_and(|known| topology::required_topics(known).contains(topic))
     }
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {

@@ -2,7 +2,7 @@ use super::ConsumedTopic;
 use crate::Settings;
 use crate::groups::consumer::test_support::image;
 use crate::groups::streams;
-use crate::groups::streams::test_support::{has, no_delay_settings};
+use crate::groups::streams::test_support::{heartbeat_with_active_tasks, no_delay_settings};
 use crate::testing::{Harness, join_heartbeat, plain_heartbeat};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
@@ -40,8 +40,11 @@ fn lag_covers_partitions_without_committed_offsets() {
 #[test]
 fn streams_group_lag_includes_repartition_topics() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[("text", 2), ("by-word", 2), ("counts", 2)]));
-    let joined = world.streams(&streams::test_support::join_heartbeat("m", "p")).expect("the member should join");
-    world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("the heartbeat should succeed");
+    let joined =
+        world.streams_heartbeat(&streams::test_support::join_heartbeat("m", "p")).expect("the member should join");
+    world
+        .streams_heartbeat(&heartbeat_with_active_tasks("m", joined.0.member_epoch, "0:0,1;1:0,1"))
+        .expect("the heartbeat should succeed");
     let names: Vec<String> = topics(&world).into_iter().map(|(name, ..)| name).collect();
     assert_eq!(names, ["by-word", "text"]);
     let all = ["by-word", "text"].into_iter().flat_map(|topic| [0, 1].map(|task| (topic.to_owned(), task)));

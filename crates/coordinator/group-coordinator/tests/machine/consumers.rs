@@ -61,12 +61,12 @@ struct ConsumerDriver {
     migrations: u32,
 }
 
-const CLIENTS: usize = 5;
+const CLIENT_COUNT: usize = 5;
 /// Error codes.
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
 /// Indexes of the static member and of the regex subscriber.
-const STATIC_CLIENT: usize = 0;
+const STATIC_CLIENT_INDEX: usize = 0;
 const REGEX_CLIENT: usize = 1;
 
 /// Encodes a classic member's subscription to `t`.
@@ -78,7 +78,7 @@ fn subscription_to_t() -> Vec<u8> {
     consumer_protocol::subscription_bytes(&subscription, 3).expect("the subscription should encode")
 }
 
-fn topic(image: &mut MetadataImage, partitions: i32) {
+fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
     let topic = m::topic_record::TopicRecord { name: "t".into(), topic_id: Uuid(1), ..Default::default() };
     image.apply(&topic.into(), &mut MetadataChanges::default());
     for partition_id in 0..partitions {
@@ -126,7 +126,7 @@ impl ConsumerDriver {
             group_id: "g".into(),
             member_id: Cow::Owned(client.id.clone()),
             member_epoch: client.epoch,
-            instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
+            instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_full { 20_000 } else { -1 },
             subscribed_topic_names: (is_full && at != REGEX_CLIENT).then(|| vec![Cow::Borrowed("t")]),
             subscribed_topic_regex: (is_full && at == REGEX_CLIENT).then_some(Cow::Borrowed("t.*")),
@@ -157,7 +157,7 @@ impl ConsumerDriver {
                     session_timeout_ms: 10_000,
                     rebalance_timeout_ms: 20_000,
                     member_id: member_id(),
-                    group_instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
+                    group_instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
                     protocol_type: "consumer".into(),
                     protocols: vec![protocol],
                     ..Default::default()
@@ -246,7 +246,7 @@ impl ConsumerDriver {
         }
     }
 
-    fn commit(&self, at: usize, offset: i64) -> m::offset_commit_request::OffsetCommitRequest<'static> {
+    fn offset_commit_request(&self, at: usize, offset: i64) -> m::offset_commit_request::OffsetCommitRequest<'static> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
         let client = &self.clients[at];
         let partitions = client.has.iter().map(|(_, partition_index)| OffsetCommitRequestPartition {
@@ -316,10 +316,10 @@ impl TestDriver for ConsumerDriver {
     type Machine = Groups;
 
     fn new_machine(&mut self) -> Groups {
-        self.clients.resize(CLIENTS, Client::default());
+        self.clients.resize(CLIENT_COUNT, Client::default());
         if self.partitions == 0 {
             self.partitions = 6;
-            topic(&mut self.image, self.partitions);
+            set_topic_partitions(&mut self.image, self.partitions);
         }
         let mut settings = Settings::default();
         settings.consumer.assignment_interval.default_ms = 100;
@@ -338,7 +338,7 @@ impl TestDriver for ConsumerDriver {
         effects: &mut Effects<Groups>,
     ) {
         self.count_migrations(groups);
-        let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
+        let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
         let cx = RequestContext { now, request_id, version: 9, client_id: "c", client_host: "/::1" };
         if self.clients[at].in_flight.is_some() || rng.below(40) == 0 {
             // Instead of a request from this client, send a random admin request or add a partition to the topic.
@@ -347,7 +347,7 @@ impl TestDriver for ConsumerDriver {
                 1 => groups.describe_consumer_groups(cx, &["g"], true, effects),
                 2 if self.partitions < 12 => {
                     self.partitions += 1;
-                    topic(&mut self.image, self.partitions);
+                    set_topic_partitions(&mut self.image, self.partitions);
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1)], effects);
                     effects.reply(request_id, Ok(Reply::Done));
                 }
@@ -382,12 +382,16 @@ impl TestDriver for ConsumerDriver {
             self.apply_assignment(at, groups);
         }
         if rng.below(5) == 0 && self.clients[at].epoch > 0 {
-            groups.commit_offsets(cx, &self.commit(at, i64::try_from(rng.below(1_000)).expect("small")), effects);
+            groups.commit_offsets(
+                cx,
+                &self.offset_commit_request(at, i64::try_from(rng.below(1_000)).expect("small")),
+                effects,
+            );
             return;
         }
         let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(15) == 0 {
-            heartbeat.member_epoch = if at == STATIC_CLIENT && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 { -2 } else { -1 };
             // The client stops consuming and later rejoins as a new member.
             self.clients[at] = Client::default();
             self.client_by_request.remove(&request_id);

@@ -25,28 +25,28 @@ struct Client {
 
 /// Six clients in two groups.
 #[derive(Default)]
-struct Clients {
+struct ClassicDriver {
     clients: Vec<Client>,
     /// The client that sent each request, and its member ID at the time.
     client_by_request: BTreeMap<PendingRequestId, (usize, String)>,
 }
 
-const CLIENTS: usize = 6;
+const CLIENT_COUNT: usize = 6;
 /// Index of the static member.
-const STATIC_CLIENT: usize = 5;
+const STATIC_CLIENT_INDEX: usize = 5;
 
 fn group_of(client: usize) -> &'static str {
     if client.is_multiple_of(2) { "even" } else { "odd" }
 }
 
-impl Clients {
-    fn join(&self, client: usize) -> m::join_group_request::JoinGroupRequest<'static> {
+impl ClassicDriver {
+    fn join_request(&self, client: usize) -> m::join_group_request::JoinGroupRequest<'static> {
         m::join_group_request::JoinGroupRequest {
             group_id: Cow::Borrowed(group_of(client)),
             session_timeout_ms: 10_000,
             rebalance_timeout_ms: 20_000,
             member_id: Cow::Owned(self.clients[client].id.clone()),
-            group_instance_id: (client == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
+            group_instance_id: (client == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
             protocol_type: Cow::Borrowed("consumer"),
             protocols: vec![m::join_group_request::JoinGroupRequestProtocol {
                 name: Cow::Borrowed("range"),
@@ -56,7 +56,7 @@ impl Clients {
         }
     }
 
-    fn sync(&self, client: usize) -> m::sync_group_request::SyncGroupRequest<'static> {
+    fn sync_request(&self, client: usize) -> m::sync_group_request::SyncGroupRequest<'static> {
         let one = &self.clients[client];
         let assignments = one.group_members.iter().map(|id| m::sync_group_request::SyncGroupRequestAssignment {
             member_id: Cow::Owned(id.clone()),
@@ -72,7 +72,11 @@ impl Clients {
         }
     }
 
-    fn commit(&self, client: usize, offset: i64) -> m::offset_commit_request::OffsetCommitRequest<'static> {
+    fn offset_commit_request(
+        &self,
+        client: usize,
+        offset: i64,
+    ) -> m::offset_commit_request::OffsetCommitRequest<'static> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
         m::offset_commit_request::OffsetCommitRequest {
             group_id: Cow::Borrowed(group_of(client)),
@@ -93,11 +97,11 @@ impl Clients {
     }
 }
 
-impl TestDriver for Clients {
+impl TestDriver for ClassicDriver {
     type Machine = Groups;
 
     fn new_machine(&mut self) -> Groups {
-        self.clients.resize(CLIENTS, Client::default());
+        self.clients.resize(CLIENT_COUNT, Client::default());
         let settings = Settings { classic_initial_rebalance_delay_ms: 100, ..Settings::default() };
         Groups::new(Arc::new(settings), MetadataImage::default(), SeededRng::new(1))
     }
@@ -110,7 +114,7 @@ impl TestDriver for Clients {
         request_id: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
-        let client = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
+        let client = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
         self.client_by_request.insert(request_id, (client, self.clients[client].id.clone()));
         let cx = RequestContext { now, request_id, version: 5, client_id: "c", client_host: "/::1" };
         let one = &self.clients[client];
@@ -130,7 +134,7 @@ impl TestDriver for Clients {
             1 => groups.delete(cx, &[group_of(client)], effects),
             2..6 => groups.commit_offsets(
                 cx,
-                &self.commit(client, i64::try_from(rng.below(1_000)).expect("small")),
+                &self.offset_commit_request(client, i64::try_from(rng.below(1_000)).expect("small")),
                 effects,
             ),
             6..10 => groups.heartbeat(
@@ -143,8 +147,8 @@ impl TestDriver for Clients {
                 },
                 effects,
             ),
-            _ if one.must_sync => groups.sync(cx, &self.sync(client), effects),
-            _ => groups.join(cx, &self.join(client), effects),
+            _ if one.must_sync => groups.sync(cx, &self.sync_request(client), effects),
+            _ => groups.join(cx, &self.join_request(client), effects),
         }
     }
 
@@ -171,8 +175,9 @@ impl TestDriver for Clients {
                 one.must_sync = false;
                 // In this test, each member's assignment is its own member ID. The static member is exempt from the
                 // check, because it keeps the assignment of its old ID when it rejoins with a new one.
-                let is_its =
-                    synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == STATIC_CLIENT;
+                let is_its = synced.assignment.is_empty()
+                    || &*synced.assignment == id.as_bytes()
+                    || client == STATIC_CLIENT_INDEX;
                 assert!(is_its, "a member got another member's assignment");
             }
             Ok(_) | Err(_) => {}
@@ -223,6 +228,6 @@ impl TestDriver for Clients {
 #[test]
 fn classic_groups_keep_invariants_under_random_operations() {
     for seed in 0..200 {
-        run_random_steps(&mut Clients::default(), seed, 600);
+        run_random_steps(&mut ClassicDriver::default(), seed, 600);
     }
 }

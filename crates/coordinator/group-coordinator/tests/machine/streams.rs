@@ -33,7 +33,7 @@ struct Client {
 }
 
 #[derive(Default)]
-struct Threads {
+struct StreamsDriver {
     clients: Vec<Client>,
     client_by_request: BTreeMap<PendingRequestId, usize>,
     partitions: i32,
@@ -43,9 +43,9 @@ struct Threads {
     stable_count: u32,
 }
 
-const CLIENTS: usize = 5;
+const CLIENT_COUNT: usize = 5;
 /// Index of the static member.
-const STATIC_CLIENT: usize = 0;
+const STATIC_CLIENT_INDEX: usize = 0;
 
 fn process_of(client: usize) -> usize {
     client / 2
@@ -54,7 +54,7 @@ fn process_of(client: usize) -> usize {
 /// The application's topics. They have the same partition count and grow together.
 const TOPICS: [&str; 3] = ["text", "by-word", "counts"];
 
-fn topics(image: &mut MetadataImage, partitions: i32) {
+fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
     for (name, id) in TOPICS.iter().zip(1..) {
         let topic = m::topic_record::TopicRecord { name: (*name).into(), topic_id: Uuid(id), ..Default::default() };
         image.apply(&topic.into(), &mut MetadataChanges::default());
@@ -91,7 +91,7 @@ fn topology() -> request::Topology<'static> {
     request::Topology { subtopologies: vec![reads, counts], ..Default::default() }
 }
 
-fn listed(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
+fn to_task_ids(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
     let one = |(subtopology, partition): &(String, i32)| request::TaskIds {
         subtopology_id: Cow::Owned(subtopology.clone()),
         partitions: vec![*partition],
@@ -100,7 +100,7 @@ fn listed(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
     tasks.iter().map(one).collect()
 }
 
-impl Threads {
+impl StreamsDriver {
     fn build_heartbeat(&mut self, rng: &mut SeededRng, at: usize) -> request::StreamsGroupHeartbeatRequest<'static> {
         if self.clients[at].id.is_empty() {
             self.members_created += 1;
@@ -120,12 +120,12 @@ impl Threads {
             group_id: "g".into(),
             member_id: Cow::Owned(client.id.clone()),
             member_epoch: client.epoch,
-            instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
+            instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_joining { 20_000 } else { -1 },
             topology: is_joining.then(topology),
             process_id: is_joining.then(|| format!("p{}", process_of(at)).into()),
-            active_tasks: is_full.then(|| listed(&client.has[0])),
-            standby_tasks: is_full.then(|| listed(&client.has[1])),
+            active_tasks: is_full.then(|| to_task_ids(&client.has[0])),
+            standby_tasks: is_full.then(|| to_task_ids(&client.has[1])),
             warmup_tasks: is_full.then(Vec::new),
             ..Default::default()
         }
@@ -166,14 +166,14 @@ impl Threads {
     }
 }
 
-impl TestDriver for Threads {
+impl TestDriver for StreamsDriver {
     type Machine = Groups;
 
     fn new_machine(&mut self) -> Groups {
-        self.clients.resize(CLIENTS, Client::default());
+        self.clients.resize(CLIENT_COUNT, Client::default());
         if self.partitions == 0 {
             self.partitions = 3;
-            topics(&mut self.image, self.partitions);
+            set_topic_partitions(&mut self.image, self.partitions);
         }
         let mut settings = Settings::default();
         settings.streams.assignment_interval.default_ms = 100;
@@ -190,14 +190,14 @@ impl TestDriver for Threads {
         request_id: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
-        let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
+        let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
         let cx = RequestContext { now, request_id, version: 1, client_id: "c", client_host: "/::1" };
         if self.clients[at].in_flight_request.is_some() || rng.below(60) == 0 {
             match rng.below(3) {
                 0 => groups.delete(cx, &["g"], effects),
                 1 if self.partitions < 6 => {
                     self.partitions += 1;
-                    topics(&mut self.image, self.partitions);
+                    set_topic_partitions(&mut self.image, self.partitions);
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1), Uuid(2), Uuid(3)], effects);
                     effects.reply(request_id, Ok(Reply::Done));
                 }
@@ -215,7 +215,7 @@ impl TestDriver for Threads {
         }
         let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(25) == 0 {
-            heartbeat.member_epoch = if at == STATIC_CLIENT && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 { -2 } else { -1 };
             // The client stops and later rejoins as a new member.
             self.clients[at] = Client::default();
         } else {
@@ -274,7 +274,7 @@ impl TestDriver for Threads {
 fn streams_groups_keep_invariants_under_random_operations() {
     let mut settled = 0;
     for seed in 0..60 {
-        let mut threads = Threads::default();
+        let mut threads = StreamsDriver::default();
         run_random_steps(&mut threads, seed, 800);
         settled += threads.stable_count;
     }

@@ -27,7 +27,7 @@ pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start:
         if at > from
             && let Some((&(count, state), _)) = open.last_key_value()
         {
-            push(&mut merged, StateBatch { first_offset: from, last_offset: at - 1, state, count });
+            push_coalesced(&mut merged, StateBatch { first_offset: from, last_offset: at - 1, state, count });
         }
         from = at;
         let count = open.entry(rank).or_default();
@@ -40,7 +40,7 @@ pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start:
     merged
 }
 
-fn push(merged: &mut Vec<StateBatch>, next: StateBatch) {
+fn push_coalesced(merged: &mut Vec<StateBatch>, next: StateBatch) {
     match merged.last_mut() {
         Some(last)
             if last.last_offset + 1 == next.first_offset && (last.count, last.state) == (next.count, next.state) =>

@@ -3,7 +3,7 @@
 //!
 //! A key starts with an int16 record type and a value with its version. A null value is a tombstone.
 
-use crate::{Key, StateBatch};
+use crate::{SharePartitionKey, StateBatch};
 use protocol::messages::share_snapshot_key::ShareSnapshotKey;
 use protocol::messages::share_snapshot_value::{self as snapshot, ShareSnapshotValue};
 use protocol::messages::share_update_key::ShareUpdateKey;
@@ -11,17 +11,17 @@ use protocol::messages::share_update_value::{self as update, ShareUpdateValue};
 use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
 
-const SNAPSHOT: i16 = 0;
-const UPDATE: i16 = 1;
+const SNAPSHOT_RECORD_TYPE: i16 = 0;
+const UPDATE_RECORD_TYPE: i16 = 1;
 const VERSION: i16 = 0;
 
 /// One change of a share-partition's state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
     /// The full state, or `None` for a tombstone.
-    Snapshot(Key, Option<ShareSnapshotValue>),
+    Snapshot(SharePartitionKey, Option<ShareSnapshotValue>),
     /// A change since the last snapshot.
-    Update(Key, ShareUpdateValue),
+    Update(SharePartitionKey, ShareUpdateValue),
 }
 
 impl Record {
@@ -32,12 +32,15 @@ impl Record {
             Record::Snapshot(key, value) => {
                 let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 let key = ShareSnapshotKey { group_id, topic_id, partition };
-                (encode_with_prefix(SNAPSHOT, &key), value.as_ref().map(|value| encode_with_prefix(VERSION, value)))
+                (
+                    encode_with_prefix(SNAPSHOT_RECORD_TYPE, &key),
+                    value.as_ref().map(|value| encode_with_prefix(VERSION, value)),
+                )
             }
             Record::Update(key, value) => {
                 let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 (
-                    encode_with_prefix(UPDATE, &ShareUpdateKey { group_id, topic_id, partition }),
+                    encode_with_prefix(UPDATE_RECORD_TYPE, &ShareUpdateKey { group_id, topic_id, partition }),
                     Some(encode_with_prefix(VERSION, value)),
                 )
             }
@@ -52,9 +55,13 @@ impl Record {
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, DecodeError> {
         let mut reader = Reader::new(key);
         match reader.i16()? {
-            SNAPSHOT => {
+            SNAPSHOT_RECORD_TYPE => {
                 let key = ShareSnapshotKey::decode(&mut reader, VERSION)?;
-                let key = Key { group: key.group_id.as_ref().into(), topic: key.topic_id, partition: key.partition };
+                let key = SharePartitionKey {
+                    group: key.group_id.as_ref().into(),
+                    topic: key.topic_id,
+                    partition: key.partition,
+                };
                 let value = value.map(|value| {
                     let mut reader = Reader::new(value);
                     let version = reader.i16()?;
@@ -62,9 +69,13 @@ impl Record {
                 });
                 Ok(Some(Record::Snapshot(key, value.transpose()?)))
             }
-            UPDATE => {
+            UPDATE_RECORD_TYPE => {
                 let key = ShareUpdateKey::decode(&mut reader, VERSION)?;
-                let key = Key { group: key.group_id.as_ref().into(), topic: key.topic_id, partition: key.partition };
+                let key = SharePartitionKey {
+                    group: key.group_id.as_ref().into(),
+                    topic: key.topic_id,
+                    partition: key.partition,
+                };
                 // Ignore a tombstone for an update record. Kafka never writes one, because the tombstone for the
                 // snapshot record deletes the whole state.
                 let Some(value) = value else { return Ok(None) };
@@ -96,7 +107,7 @@ fn encode_with_prefix(prefix: i16, body: &impl Encode) -> Vec<u8> {
 
 pub(super) fn batch_from_snapshot(batch: &snapshot::StateBatch) -> StateBatch {
     let snapshot::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first_offset: first_offset, last_offset: last_offset, state: delivery_state, count: delivery_count }
+    StateBatch { first_offset, last_offset, state: delivery_state, count: delivery_count }
 }
 
 pub(super) fn batch_to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
@@ -111,7 +122,7 @@ pub(super) fn batch_to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
 
 pub(super) fn batch_from_update(batch: &update::StateBatch) -> StateBatch {
     let update::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first_offset: first_offset, last_offset: last_offset, state: delivery_state, count: delivery_count }
+    StateBatch { first_offset, last_offset, state: delivery_state, count: delivery_count }
 }
 
 pub(super) fn batch_to_update(batch: &StateBatch) -> update::StateBatch {

@@ -9,7 +9,7 @@ use protocol::messages::topic_record::TopicRecord;
 use types::{Monotonic, SeededRng, Timestamp};
 
 const TOPIC: Uuid = Uuid(7);
-const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
+const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_000) };
 
 fn image() -> MetadataImage {
     let mut image = MetadataImage::default();
@@ -22,8 +22,8 @@ fn image() -> MetadataImage {
     image
 }
 
-fn key(partition: i32) -> Key {
-    Key { group: "g".into(), topic: TOPIC, partition }
+fn key(partition: i32) -> SharePartitionKey {
+    SharePartitionKey { group: "g".into(), topic: TOPIC, partition }
 }
 
 fn batch(first_offset: i64, last_offset: i64, state: i8, count: i16) -> StateBatch {
@@ -144,11 +144,11 @@ fn full_state_can_be_restored_from_snapshot_all_records_alone() {
 
 /// Partition leaders that randomly write, read and reset state.
 #[derive(Default)]
-struct Leaders {
+struct LeaderDriver {
     pending_requests: usize,
 }
 
-impl TestDriver for Leaders {
+impl TestDriver for LeaderDriver {
     type Machine = ShareStates;
 
     fn new_machine(&mut self) -> ShareStates {
@@ -205,6 +205,6 @@ impl TestDriver for Leaders {
 #[test]
 fn share_coordinator_keeps_invariants_under_random_operations() {
     for seed in 0..100 {
-        run_random_steps(&mut Leaders::default(), seed, 500);
+        run_random_steps(&mut LeaderDriver::default(), seed, 500);
     }
 }

@@ -1,7 +1,7 @@
 //! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, Limits, SharePartition, State, Write,
+    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, Limits, RangeState, SharePartition, StateWrite,
     state_after_release,
 };
 use crate::StateBatch;
@@ -76,7 +76,7 @@ impl SharePartition {
         limits: &Limits,
         member: &Arc<str>,
         all: &[Acknowledgement],
-    ) -> Result<Option<Write>, ApiError> {
+    ) -> Result<Option<StateWrite>, ApiError> {
         let mut deciding = AckChanges { write_id: self.write_count + 1, ..AckChanges::default() };
         let start = self.start;
         for one in all.iter().filter(|one| one.last >= start) {
@@ -87,13 +87,13 @@ impl SharePartition {
                 })
             });
             if let Err(error) = result {
-                let undone = self.write(deciding.batches, Vec::new());
+                let undone = self.next_state_write(deciding.batches, Vec::new());
                 self.complete_write(now, limits, &undone, false);
                 return Err(error);
             }
         }
         let AckChanges { batches, dead_letters, .. } = deciding;
-        Ok((!batches.is_empty()).then(|| self.write(batches, dead_letters)))
+        Ok((!batches.is_empty()).then(|| self.next_state_write(batches, dead_letters)))
     }
 
     fn check_delivered(&self, one: &Acknowledgement) -> Result<(), ApiError> {
@@ -132,7 +132,7 @@ impl SharePartition {
         }
         let number = deciding.write_id;
         for (first_offset, run) in self.ranges_within(first_offset, last_offset) {
-            let State::Acquired(lock) = &mut run.state else { continue };
+            let RangeState::Acquired(lock) = &mut run.state else { continue };
             let outcome = match ack_type {
                 ack_type::RENEW => {
                     lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
@@ -149,8 +149,8 @@ impl SharePartition {
                     ));
                 }
             };
-            let (last_offset, count) = (run.last, run.count);
-            run.state = State::PendingWrite(outcome, lock.clone(), number);
+            let (last_offset, count) = (run.last_offset, run.count);
+            run.state = RangeState::PendingWrite(outcome, lock.clone(), number);
             deciding.batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
                 deciding.dead_letters.push(DeadLetterRange {
@@ -166,27 +166,29 @@ impl SharePartition {
 
     /// Checks that the member holds all of these records.
     fn check_acquired_by(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), ApiError> {
-        let around = self.ranges.range(..=first).next_back().filter(|(_, run)| run.last >= first);
+        let around = self.ranges.range(..=first).next_back().filter(|(_, run)| run.last_offset >= first);
         let from = around.map_or(first, |(first, _)| *first);
         let mut at = from;
         for (start, run) in self.ranges.range(from..=last) {
             if *start > at {
                 return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
             }
-            at = run.last + 1;
-            let is_full_range = (*start, run.last) == run.original_range;
+            at = run.last_offset + 1;
+            let is_full_range = (*start, run.last_offset) == run.original_range;
             match (&run.state, is_full_range) {
-                (State::Acquired(lock), _) if lock.member == *member => {}
-                (State::Acquired(_), true) => {
+                (RangeState::Acquired(lock), _) if lock.member == *member => {}
+                (RangeState::Acquired(_), true) => {
                     return Err(invalid_record_state("Member is not the owner of batch record"));
                 }
-                (State::Acquired(_), false) => return Err(invalid_record_state("Member is not the owner of offset")),
-                (State::Is(_) | State::PendingWrite(..), true) => {
+                (RangeState::Acquired(_), false) => {
+                    return Err(invalid_record_state("Member is not the owner of offset"));
+                }
+                (RangeState::Is(_) | RangeState::PendingWrite(..), true) => {
                     return Err(invalid_record_state(
                         "The batch cannot be acknowledged. The batch is not in the acquired state.",
                     ));
                 }
-                (State::Is(_) | State::PendingWrite(..), false) => {
+                (RangeState::Is(_) | RangeState::PendingWrite(..), false) => {
                     return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
                 }
             }
@@ -197,21 +199,21 @@ impl SharePartition {
     /// Handles the completion of a write to the share coordinator. If the write failed, its records stay acquired by
     /// the member that acknowledged them, unless that member's lock has expired. Returns whether more records can now
     /// be acquired.
-    pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
+    pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &StateWrite, is_written: bool) -> bool {
         let start = self.start;
         let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);
         for batch in &write.batches {
             for (_, run) in self.ranges.range_mut(batch.first_offset..=batch.last_offset) {
-                let State::PendingWrite(outcome, lock, number) = &run.state else { continue };
+                let RangeState::PendingWrite(outcome, lock, number) = &run.state else { continue };
                 if *number != write.write_id {
                     continue;
                 }
                 run.state = match is_written {
-                    true => State::Is(*outcome),
-                    false if lock.expires_at <= now => State::Is(state_after_release(run.count, limits)),
+                    true => RangeState::Is(*outcome),
+                    false if lock.expires_at <= now => RangeState::Is(state_after_release(run.count, limits)),
                     false => {
                         earliest_expiry = earliest_expiry.into_iter().chain([lock.expires_at]).min();
-                        State::Acquired(lock.clone())
+                        RangeState::Acquired(lock.clone())
                     }
                 };
                 is_free |= run.is_available();
@@ -223,32 +225,32 @@ impl SharePartition {
     }
 
     /// Releases all records held by a member that has left.
-    pub fn release_member(&mut self, limits: &Limits, member: &str) -> Option<Write> {
+    pub fn release_member(&mut self, limits: &Limits, member: &str) -> Option<StateWrite> {
         self.release_where(limits, |lock| *lock.member == *member)
     }
 
     /// Releases records whose lock has expired.
-    pub fn expire(&mut self, now: Monotonic, limits: &Limits) -> Option<Write> {
+    pub fn release_expired_locks(&mut self, now: Monotonic, limits: &Limits) -> Option<StateWrite> {
         let write = self.release_where(limits, |lock| lock.expires_at <= now);
         let locks = self.ranges.values().filter_map(|run| match &run.state {
-            State::Acquired(lock) => Some(lock.expires_at),
-            State::Is(_) | State::PendingWrite(..) => None,
+            RangeState::Acquired(lock) => Some(lock.expires_at),
+            RangeState::Is(_) | RangeState::PendingWrite(..) => None,
         });
         self.next_lock_expiry = locks.min();
         write
     }
 
-    fn release_where(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<Write> {
+    fn release_where(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<StateWrite> {
         let (mut batches, mut dead) = (Vec::new(), Vec::new());
         for (first_offset, run) in &mut self.ranges {
-            let InFlightRange { last: last_offset, count, state, .. } = run;
+            let InFlightRange { last_offset, count, state, .. } = run;
             let (first_offset, last_offset, count) = (*first_offset, *last_offset, *count);
-            let State::Acquired(lock) = state else { continue };
+            let RangeState::Acquired(lock) = state else { continue };
             if !is_over(lock) {
                 continue;
             }
             let outcome = state_after_release(count, limits);
-            *state = State::Is(outcome);
+            *state = RangeState::Is(outcome);
             batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
             if outcome == DeliveryState::Archiving {
                 dead.push(DeadLetterRange { first: first_offset, last: last_offset, count, is_rejected: false });
@@ -257,25 +259,25 @@ impl SharePartition {
         if batches.is_empty() {
             return None;
         }
-        let write = self.write(batches, dead);
+        let write = self.next_state_write(batches, dead);
         self.advance_start_offset();
         Some(write)
     }
 
     /// Archives records after their dead-letter write has completed or been abandoned.
-    pub fn archive_dead_letters(&mut self, range: &DeadLetterRange) -> Option<Write> {
+    pub fn archive_dead_letters(&mut self, range: &DeadLetterRange) -> Option<StateWrite> {
         let mut batches = Vec::new();
         for (first_offset, run) in self.ranges_within(range.first, range.last) {
-            if run.state == State::Is(DeliveryState::Archiving) {
-                run.state = State::Is(DeliveryState::Archived);
+            if run.state == RangeState::Is(DeliveryState::Archiving) {
+                run.state = RangeState::Is(DeliveryState::Archived);
                 let state = DeliveryState::Archived.code();
-                batches.push(StateBatch { first_offset, last_offset: run.last, state, count: run.count });
+                batches.push(StateBatch { first_offset, last_offset: run.last_offset, state, count: run.count });
             }
         }
         if batches.is_empty() {
             return None;
         }
-        let write = self.write(batches, Vec::new());
+        let write = self.next_state_write(batches, Vec::new());
         self.advance_start_offset();
         Some(write)
     }

@@ -1,7 +1,7 @@
 //! Acquires records for a share group member. Released records are redelivered first, followed by records that were
 //! never delivered.
 
-use super::{AcquisitionLock, DeliveryState, InFlightRange, Limits, SharePartition, State};
+use super::{AcquisitionLock, DeliveryState, InFlightRange, Limits, RangeState, SharePartition};
 use std::sync::Arc;
 use types::Monotonic;
 
@@ -43,7 +43,7 @@ pub struct AcquireRequest {
 
 /// A range of records that a member has acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRange {
     /// The first offset.
     pub first: i64,
     /// The last offset.
@@ -59,14 +59,14 @@ struct Acquisition<'a> {
     request: &'a AcquireRequest,
     log: &'a [LogBatch],
     /// Number of records that may still be acquired.
-    remaining: i64,
-    acquired: Vec<Acquired>,
+    remaining_records: i64,
+    acquired: Vec<AcquiredRange>,
 }
 
 impl Acquisition<'_> {
     fn add_acquired(&mut self, first: i64, last: i64, count: i16) {
-        self.remaining -= last - first + 1;
-        self.acquired.push(Acquired { first, last, count });
+        self.remaining_records -= last - first + 1;
+        self.acquired.push(AcquiredRange { first, last, count });
     }
 }
 
@@ -97,8 +97,8 @@ impl SharePartition {
         let mut at = self.start;
         self.ranges.iter().flat_map(move |(first, run)| {
             let hole = (at < *first).then(|| (at, first - 1));
-            at = run.last + 1;
-            hole.into_iter().chain(run.is_available().then_some((*first, run.last)))
+            at = run.last_offset + 1;
+            hole.into_iter().chain(run.is_available().then_some((*first, run.last_offset)))
         })
     }
 
@@ -111,24 +111,24 @@ impl SharePartition {
         request: &AcquireRequest,
         from: i64,
         log: &[LogBatch],
-    ) -> Vec<Acquired> {
+    ) -> Vec<AcquiredRange> {
         let (Some(first), Some(last)) = (log.first(), log.last()) else { return Vec::new() };
         if last.last < self.start || request.records_max <= 0 {
             return Vec::new();
         }
         let capacity = limits.max_record_locks - self.in_flight_count();
-        let (remaining, last) = match capacity {
+        let (remaining_records, last) = match capacity {
             1.. => (request.records_max.min(capacity), last.last),
             // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
             _ => (request.records_max.min(self.next - from), last.last.min(self.next - 1)),
         };
-        self.skip(from, first.first);
+        self.archive_compacted_offsets(from, first.first);
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
         let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
-        let mut acquisition = Acquisition { lock, limits, request, log, remaining, acquired: Vec::new() };
+        let mut acquisition = Acquisition { lock, limits, request, log, remaining_records, acquired: Vec::new() };
         let mut at = first.first.max(self.start);
-        while at <= last && acquisition.remaining > 0 {
-            let around = self.ranges.range(..=at).next_back().filter(|(_, run)| run.last >= at);
+        while at <= last && acquisition.remaining_records > 0 {
+            let around = self.ranges.range(..=at).next_back().filter(|(_, run)| run.last_offset >= at);
             let next =
                 around.or_else(|| self.ranges.range(at..).next()).map(|(first, run)| (*first, run.original_range));
             at = match next {
@@ -151,7 +151,7 @@ impl SharePartition {
     }
 
     /// Archives the offsets from `from` up to `to`, which compaction has removed from the log.
-    fn skip(&mut self, from: i64, to: i64) {
+    fn archive_compacted_offsets(&mut self, from: i64, to: i64) {
         if to <= from {
             return;
         }
@@ -162,29 +162,30 @@ impl SharePartition {
         }
         let mut at = from;
         while at < to {
-            let next = self.ranges.range(at..).next().map(|(first, run)| (*first, run.last));
-            let (first, last) = next.unwrap_or((to, to));
+            let next = self.ranges.range(at..).next().map(|(first, run)| (*first, run.last_offset));
+            let (first, last_offset) = next.unwrap_or((to, to));
             if first > at {
-                let last = first.min(to) - 1;
-                let state = State::Is(DeliveryState::Archived);
-                self.ranges.insert(at, InFlightRange { last, count: 0, state, original_range: (at, last) });
-                at = last + 1;
+                let last_offset = first.min(to) - 1;
+                let state = RangeState::Is(DeliveryState::Archived);
+                self.ranges
+                    .insert(at, InFlightRange { last_offset, count: 0, state, original_range: (at, last_offset) });
+                at = last_offset + 1;
             } else {
-                at = last + 1;
+                at = last_offset + 1;
             }
         }
         self.next = self.next.max(to);
         for (_, run) in self.ranges_within(from, to - 1).filter(|(_, run)| run.is_available()) {
-            run.state = State::Is(DeliveryState::Archived);
+            run.state = RangeState::Is(DeliveryState::Archived);
         }
         self.advance_start_offset();
     }
 
     /// Acquires never-delivered records in this range. Returns the last offset covered.
     fn acquire_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> i64 {
-        let end = if acquisition.remaining < last - first + 1 {
+        let end = if acquisition.remaining_records < last - first + 1 {
             // Extend to the end of the batch that contains the last requested record.
-            let target_last = first + acquisition.remaining - 1;
+            let target_last = first + acquisition.remaining_records - 1;
             let batch = acquisition.log.iter().rfind(|batch| batch.first <= target_last);
             batch.map_or(target_last, |batch| batch.last.max(target_last)).min(last)
         } else {
@@ -208,7 +209,7 @@ impl SharePartition {
                 self.lock_new(acquisition, from, end, end);
             }
             AcquireMode::RecordLimit => {
-                let last_locked = end.min(first + acquisition.remaining - 1);
+                let last_locked = end.min(first + acquisition.remaining_records - 1);
                 self.lock_new(acquisition, first, end, last_locked);
             }
         }
@@ -216,19 +217,24 @@ impl SharePartition {
         end
     }
 
-    /// Starts tracking the never-delivered records from `first` to `last`. Records up to `last_locked` are acquired,
+    /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are acquired,
     /// and later records stay available.
-    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64, last_locked: i64) {
-        let original_range = (first, last);
+    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last_offset: i64, last_locked: i64) {
+        let original_range = (first, last_offset);
         let locked = InFlightRange {
-            last: last_locked,
+            last_offset: last_locked,
             count: 1,
-            state: State::Acquired(acquisition.lock.clone()),
+            state: RangeState::Acquired(acquisition.lock.clone()),
             original_range,
         };
         self.ranges.insert(first, locked);
-        if last_locked < last {
-            let free = InFlightRange { last, count: 0, state: State::Is(DeliveryState::Available), original_range };
+        if last_locked < last_offset {
+            let free = InFlightRange {
+                last_offset,
+                count: 0,
+                state: RangeState::Is(DeliveryState::Available),
+                original_range,
+            };
             self.ranges.insert(last_locked + 1, free);
         }
         acquisition.add_acquired(first, last_locked, 1);
@@ -258,7 +264,7 @@ impl SharePartition {
                 break;
             }
             let run = &self.ranges[&first];
-            let len = run.last - first + 1;
+            let len = run.last_offset - first + 1;
             if count >= throttled_from && part.is_none() {
                 let (start, end) = run.original_range;
                 let halved = u32::from(count.abs_diff(throttled_from)) + 1;
@@ -266,13 +272,13 @@ impl SharePartition {
             }
             let mut allowed = if is_last_attempt { 1 } else { len };
             if acquisition.request.mode == AcquireMode::RecordLimit {
-                allowed = allowed.min(acquisition.remaining);
+                allowed = allowed.min(acquisition.remaining_records);
             }
             allowed = part.map_or(allowed, |part: i64| allowed.min((part - acquired).max(1)));
             self.split_range_at(first + allowed);
             self.relock(acquisition, first);
             acquired += allowed;
-            let is_full = acquisition.request.mode == AcquireMode::RecordLimit && acquisition.remaining <= 0;
+            let is_full = acquisition.request.mode == AcquireMode::RecordLimit && acquisition.remaining_records <= 0;
             if allowed < len || is_last_attempt || is_full || part.is_some_and(|part| acquired >= part) {
                 break;
             }
@@ -283,21 +289,21 @@ impl SharePartition {
     fn relock(&mut self, acquisition: &mut Acquisition<'_>, first: i64) {
         let Some(run) = self.ranges.get_mut(&first) else { return };
         run.count = run.count.saturating_add(1);
-        run.state = State::Acquired(acquisition.lock.clone());
-        let (last, count) = (run.last, run.count);
+        run.state = RangeState::Acquired(acquisition.lock.clone());
+        let (last, count) = (run.last_offset, run.count);
         match acquisition.acquired.last_mut() {
             Some(before)
                 if before.last + 1 == first && before.count == count && before.first >= run.original_range.0 =>
             {
                 before.last = last;
-                acquisition.remaining -= last - first + 1;
+                acquisition.remaining_records -= last - first + 1;
             }
             _ => acquisition.add_acquired(first, last, count),
         }
     }
 
     /// Archives records of aborted transactions and removes them from `acquired`.
-    fn filter_aborted(&mut self, acquired: Vec<Acquired>, log: &[LogBatch]) -> Vec<Acquired> {
+    fn filter_aborted(&mut self, acquired: Vec<AcquiredRange>, log: &[LogBatch]) -> Vec<AcquiredRange> {
         let mut left = acquired;
         for batch in log.iter().filter(|batch| batch.is_aborted) {
             let mut rest = Vec::with_capacity(left.len() + 1);
@@ -307,9 +313,10 @@ impl SharePartition {
                     rest.push(one);
                     continue;
                 }
-                self.ranges_within(first, last).for_each(|(_, run)| run.state = State::Is(DeliveryState::Archived));
-                rest.extend((one.first < first).then(|| Acquired { last: first - 1, ..one }));
-                rest.extend((last < one.last).then(|| Acquired { first: last + 1, ..one }));
+                self.ranges_within(first, last)
+                    .for_each(|(_, run)| run.state = RangeState::Is(DeliveryState::Archived));
+                rest.extend((one.first < first).then(|| AcquiredRange { last: first - 1, ..one }));
+                rest.extend((last < one.last).then(|| AcquiredRange { first: last + 1, ..one }));
             }
             left = rest;
         }

@@ -1,7 +1,9 @@
 //! Acquires records in per-key order. While a member holds a record with some key, no other member gets a record with
 //! that key, and no record is delivered before an earlier one with the same key.
 
-use super::{AcquireRequest, Acquired, AcquisitionLock, DeliveryState, InFlightRange, Limits, SharePartition, State};
+use super::{
+    AcquireRequest, AcquiredRange, AcquisitionLock, DeliveryState, InFlightRange, Limits, RangeState, SharePartition,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::Monotonic;
@@ -43,11 +45,11 @@ impl SharePartition {
         request: &AcquireRequest,
         records: &[KeyedRecord],
         end: i64,
-    ) -> Vec<Acquired> {
+    ) -> Vec<AcquiredRange> {
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
         let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
         let last = end.min(self.start + limits.max_record_locks - 1).max(self.next - 1).min(end);
-        let (mut acquired, mut left): (Vec<Acquired>, i64) = (Vec::new(), request.records_max);
+        let (mut acquired, mut left): (Vec<AcquiredRange>, i64) = (Vec::new(), request.records_max);
         let mut closed: BTreeSet<u64> = BTreeSet::new();
         let (start, mut at, mut is_full) = (self.start, self.start, false);
         for record in records.iter().filter(|record| (start..=last).contains(&record.offset)) {
@@ -58,12 +60,12 @@ impl SharePartition {
                 RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
                 RecordAvailability::Available(count) if !is_closed && left > 0 => {
                     left -= 1;
-                    self.set(record.offset, count.saturating_add(1), State::Acquired(lock.clone()));
+                    self.set_record_state(record.offset, count.saturating_add(1), RangeState::Acquired(lock.clone()));
                     match acquired.last_mut() {
                         Some(before) if before.last + 1 == record.offset && before.count == count.saturating_add(1) => {
                             before.last = record.offset;
                         }
-                        _ => acquired.push(Acquired {
+                        _ => acquired.push(AcquiredRange {
                             first: record.offset,
                             last: record.offset,
                             count: count.saturating_add(1),
@@ -78,7 +80,7 @@ impl SharePartition {
                         break;
                     }
                     if let RecordAvailability::Available(count) = availability {
-                        self.set(record.offset, count, State::Is(DeliveryState::Available));
+                        self.set_record_state(record.offset, count, RangeState::Is(DeliveryState::Available));
                     }
                     closed.extend(record.key);
                 }
@@ -98,31 +100,33 @@ impl SharePartition {
     fn archive_gap(&mut self, first: i64, last: i64) {
         for offset in first..=last {
             if let RecordAvailability::Available(count) = self.availability(offset, "") {
-                self.set(offset, count, State::Is(DeliveryState::Archived));
+                self.set_record_state(offset, count, RangeState::Is(DeliveryState::Archived));
             }
         }
     }
 
     fn availability(&self, offset: i64, member: &str) -> RecordAvailability {
-        let run = self.ranges.range(..=offset).next_back().filter(|(_, run)| run.last >= offset).map(|(_, run)| run);
+        let run =
+            self.ranges.range(..=offset).next_back().filter(|(_, run)| run.last_offset >= offset).map(|(_, run)| run);
         match run {
             None if offset < self.start => RecordAvailability::Complete,
             None => RecordAvailability::Available(0),
             Some(run) => match &run.state {
-                State::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
-                State::Is(_) => RecordAvailability::Complete,
-                State::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
+                RangeState::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
+                RangeState::Is(_) => RecordAvailability::Complete,
+                RangeState::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
                 // A record with a pending acknowledgement still counts as held, because the write that persists the
                 // acknowledgement can fail.
-                State::Acquired(_) | State::PendingWrite(..) => RecordAvailability::HeldByOther,
+                RangeState::Acquired(_) | RangeState::PendingWrite(..) => RecordAvailability::HeldByOther,
             },
         }
     }
 
-    fn set(&mut self, offset: i64, count: i16, state: State) {
+    fn set_record_state(&mut self, offset: i64, count: i16, state: RangeState) {
         self.split_range_at(offset);
         self.split_range_at(offset + 1);
-        self.ranges.insert(offset, InFlightRange { last: offset, count, state, original_range: (offset, offset) });
+        self.ranges
+            .insert(offset, InFlightRange { last_offset: offset, count, state, original_range: (offset, offset) });
         self.next = self.next.max(offset + 1);
     }
 }
@@ -137,7 +141,7 @@ mod tests {
 
     /// Builds a log from a space-separated list of record keys. For example, `a b a` is three records. `-` stands for a
     /// record without a key, and `.` for an offset without a record.
-    fn log(keys: &str) -> Vec<KeyedRecord> {
+    fn keyed_records(keys: &str) -> Vec<KeyedRecord> {
         let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
         let keyed = |(at, key): (usize, &str)| KeyedRecord {
             offset: i64::try_from(at).expect("the index should fit in an i64"),
@@ -178,7 +182,7 @@ mod tests {
 
     #[test]
     fn records_with_same_key_go_to_only_one_member_until_acknowledged() {
-        let log = log("a b a c b - a");
+        let log = keyed_records("a b a c b - a");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(acquire(&mut partition, "one", 1, &log), [(0, 0, 1)]);
         // Another member holds key `a`. Records without a key can go to any member.
@@ -201,18 +205,18 @@ mod tests {
 
     #[test]
     fn offsets_without_records_are_skipped() {
-        let log = log(". a . . b");
+        let log = keyed_records(". a . . b");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(acquire(&mut partition, "one", 9, &log), [(1, 1, 1), (4, 4, 1)]);
         acknowledge(&mut partition, "one", 1, 1);
-        assert_eq!(partition.start(), 4);
+        assert_eq!(partition.start_offset(), 4);
         acknowledge(&mut partition, "one", 4, 1);
-        assert_eq!(partition.start(), 5);
+        assert_eq!(partition.start_offset(), 5);
     }
 
     #[test]
     fn in_flight_limit_is_enforced() {
-        let log = log("a a a a a a a a a a a a");
+        let log = keyed_records("a a a a a a a a a a a a");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(acquire(&mut partition, "one", 99, &log), [(0, 7, 1)]);
         assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), None);
@@ -227,6 +231,6 @@ mod tests {
             crate::StateBatch { first_offset: 7, last_offset: 7, state: DeliveryState::Acknowledged.code(), count: 1 };
         let mut partition = SharePartition::new(0, &[acknowledged]).unwrap();
         assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), Some((0, 7)));
-        assert_eq!(acquire(&mut partition, "one", 99, &log("a a a a a a a a a a")), [(0, 6, 1)]);
+        assert_eq!(acquire(&mut partition, "one", 99, &keyed_records("a a a a a a a a a a")), [(0, 6, 1)]);
     }
 }

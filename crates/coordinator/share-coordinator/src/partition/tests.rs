@@ -7,7 +7,7 @@ use types::ApiError;
 /// Names of the acknowledge types, indexed by Kafka's code.
 const ACK_TYPE_NAMES: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
 /// Names of the record states, indexed by Kafka's code.
-const STATES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
+const STATE_NAMES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
 
 struct SharePartitionFixture {
     now: Monotonic,
@@ -16,7 +16,7 @@ struct SharePartitionFixture {
     partition: SharePartition,
 }
 
-fn range(text: &str) -> (i64, i64) {
+fn parse_offset_range(text: &str) -> (i64, i64) {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     (first.parse().expect("the offset should parse"), last.parse().expect("the offset should parse"))
 }
@@ -25,10 +25,10 @@ fn format_range(first: i64, last: i64) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-fn format_write(write: Option<&Write>) -> String {
+fn format_write(write: Option<&StateWrite>) -> String {
     let Some(write) = write else { return "nothing".to_owned() };
     let batches = write.batches.iter().map(|batch| {
-        let state = STATES[usize::try_from(batch.state).expect("the state should be valid")];
+        let state = STATE_NAMES[usize::try_from(batch.state).expect("the state should be valid")];
         format!("{} {state} x{}", format_range(batch.first_offset, batch.last_offset), batch.count)
     });
     let batches = batches.collect::<Vec<_>>().join(", ");
@@ -44,11 +44,11 @@ impl SharePartitionFixture {
         Self { now: Monotonic(0), limits, log: Vec::new(), partition }
     }
 
-    fn event(&mut self, words: &[&str]) -> String {
+    fn apply_event(&mut self, words: &[&str]) -> String {
         match words {
             ["log", batches @ ..] => {
                 let batches = batches.iter().map(|batch| {
-                    let (first_offset, last_offset) = range(batch.trim_end_matches('!'));
+                    let (first_offset, last_offset) = parse_offset_range(batch.trim_end_matches('!'));
                     LogBatch { first: first_offset, last: last_offset, is_aborted: batch.ends_with('!') }
                 });
                 self.log = batches.collect();
@@ -73,8 +73,9 @@ impl SharePartitionFixture {
                         let [offsets, state, count] = batch.split(':').collect::<Vec<_>>()[..] else {
                             panic!("{batch}")
                         };
-                        let (first_offset, last_offset) = range(offsets);
-                        let state = STATES.iter().position(|known| *known == state).expect("the state should be valid");
+                        let (first_offset, last_offset) = parse_offset_range(offsets);
+                        let state =
+                            STATE_NAMES.iter().position(|known| *known == state).expect("the state should be valid");
                         let state = i8::try_from(state).expect("few");
                         StateBatch {
                             first_offset,
@@ -100,11 +101,11 @@ impl SharePartitionFixture {
             ["wait", ms] => {
                 self.now = self.now.plus_millis(ms.parse().expect("the duration should parse"));
                 let is_due = self.partition.next_deadline().is_some_and(|at| at <= self.now);
-                let write = if is_due { self.partition.expire(self.now, &self.limits) } else { None };
+                let write = if is_due { self.partition.release_expired_locks(self.now, &self.limits) } else { None };
                 format_write(write.as_ref())
             }
             ["buried", offsets] => {
-                let (first_offset, last_offset) = range(offsets);
+                let (first_offset, last_offset) = parse_offset_range(offsets);
                 let dead = DeadLetterRange { first: first_offset, last: last_offset, count: 0, is_rejected: false };
                 format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
@@ -120,7 +121,7 @@ impl SharePartitionFixture {
                         .expect("the acknowledge type should be known")
                 });
                 let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
-                let (first_offset, last_offset) = range(offsets);
+                let (first_offset, last_offset) = parse_offset_range(offsets);
                 self.acknowledge(
                     member,
                     &[Acknowledgement { first: first_offset, last: last_offset, ack_types }],
@@ -160,7 +161,7 @@ impl SharePartitionFixture {
     }
 }
 
-fn check(script: &str) {
+fn run_script(script: &str) {
     let mut play = SharePartitionFixture::new();
     for (at, line) in script.lines().enumerate() {
         if line.is_empty() {
@@ -171,14 +172,14 @@ fn check(script: &str) {
             continue;
         }
         let (event, expected) = line.split_once("=>").unwrap_or((line, ""));
-        let actual = play.event(&event.split_whitespace().collect::<Vec<_>>());
+        let actual = play.apply_event(&event.split_whitespace().collect::<Vec<_>>());
         assert_eq!(actual, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
     }
 }
 
 #[test]
 fn acquire_and_release_match_kafka() {
-    check(include_str!("../../testdata/partition.txt"));
+    run_script(include_str!("../../testdata/partition.txt"));
 }
 
 /// Checks that under any sequence of events, a record is held by at most one member, is not delivered more often than
@@ -201,15 +202,15 @@ fn every_record_completes_under_random_member_behavior() {
             assert!(step < 20_000, "seed {seed}: {:#?}", play.partition);
             let member = members[rng.below(3) as usize];
             match rng.below(10) {
-                0 => drop(play.event(&["wait", "1700"])),
-                1 => drop(play.event(&[member, "goes"])),
+                0 => drop(play.apply_event(&["wait", "1700"])),
+                1 => drop(play.apply_event(&[member, "goes"])),
                 2..5 => {
                     let options: &[&str] = if rng.below(2) == 0 { &[] } else { &["strictly"] };
                     play.acquire(member, 1 + rng.below(12) as i64, options);
                 }
                 _ => {
                     let locked_range = play.partition.ranges.iter().find_map(|(first, run)| match &run.state {
-                        State::Acquired(lock) if *lock.member == *member => Some((*first, run.last)),
+                        RangeState::Acquired(lock) if *lock.member == *member => Some((*first, run.last_offset)),
                         _ => None,
                     });
                     let Some((first, last)) = locked_range else { continue };
@@ -231,13 +232,13 @@ fn check_invariants(play: &SharePartitionFixture, seed: u64) {
     let partition = &play.partition;
     let mut at = partition.start;
     for (first, run) in &partition.ranges {
-        assert!(*first >= at && run.last >= *first, "seed {seed}: {partition:#?}");
+        assert!(*first >= at && run.last_offset >= *first, "seed {seed}: {partition:#?}");
         assert!(run.count <= play.limits.max_deliveries, "seed {seed}: delivered too often: {run:?}");
-        at = run.last + 1;
+        at = run.last_offset + 1;
     }
     assert!(at <= partition.next, "seed {seed}: {partition:#?}");
     let earliest = partition.ranges.values().filter_map(|run| match &run.state {
-        State::Acquired(lock) => Some(lock.expires_at),
+        RangeState::Acquired(lock) => Some(lock.expires_at),
         _ => None,
     });
     if let Some(earliest) = earliest.min() {

@@ -9,8 +9,8 @@ use types::Timestamp;
 /// The hex-encoded record key of transactional ID `tx`. `VALUES` holds the record values that Kafka wrote for it, in
 /// log order. They cover initialization, a committed transaction with two partitions, an aborted transaction, and an
 /// open transaction that the next InitProducerId aborts.
-const KEY: &str = "000000027478";
-const VALUES: [&str; 11] = [
+const RECORD_KEY_HEX: &str = "000000027478";
+const RECORD_VALUES_HEX: [&str; 11] = [
     "0001000000000000000200000000ea600000000001a28a538760ffffffffffffffff0100080000000000000002",
     "0001000000000000000200000000ea6001020274020000000200000001a28a538a7c000001a28a538a7c020008000000000000000202020002",
     "0001000000000000000200000000ea600102027403000000020000000000000001a28a538aa4000001a28a538a7c020008000000000000000202020002",
@@ -31,13 +31,15 @@ const V0_VALUES: [&str; 3] = [
     "0000000000000000000400000000ea600400000000000001a28a53e96a000001a28a53e8d8",
 ];
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     let digits = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).expect("ASCII"));
     digits.map(|digits| u8::from_str_radix(digits, 16).expect("hex")).collect()
 }
 
-fn read(value: &str) -> Record {
-    Record::decode(&bytes(KEY), Some(&bytes(value))).expect("readable").expect("the record type should be known")
+fn decode_record(value: &str) -> Record {
+    Record::decode(&decode_hex(RECORD_KEY_HEX), Some(&decode_hex(value)))
+        .expect("readable")
+        .expect("the record type should be known")
 }
 
 /// Sorts a record's partitions, which Kafka writes in hash table order.
@@ -49,15 +51,18 @@ fn with_sorted_partitions(record: &Record) -> TransactionLogValue<'static> {
 
 #[test]
 fn kafka_records_round_trip() {
-    for value in VALUES.into_iter().chain(V0_VALUES) {
-        let record = read(value);
-        assert_eq!(record.encode(), (bytes(KEY), Some(bytes(value))));
+    for value in RECORD_VALUES_HEX.into_iter().chain(V0_VALUES) {
+        let record = decode_record(value);
+        assert_eq!(record.encode(), (decode_hex(RECORD_KEY_HEX), Some(decode_hex(value))));
         let entry = Entry::from_record(record.value.as_ref().expect("the record should not be a tombstone"))
             .expect("the state should be known");
         assert_eq!(entry.to_record(1), with_sorted_partitions(&record), "no field should be lost");
     }
     assert_eq!(
-        Record::decode(&bytes(KEY), None).expect("readable").expect("the record type should be known").value,
+        Record::decode(&decode_hex(RECORD_KEY_HEX), None)
+            .expect("readable")
+            .expect("the record type should be known")
+            .value,
         None
     );
 }
@@ -67,7 +72,8 @@ fn same_operations_write_same_records_as_kafka() {
     let mut world = TxnFixture::new(2);
     world.init("other", None).expect("the first producer should initialize");
     world.log.clear();
-    let expected: Vec<_> = VALUES.iter().map(|value| with_sorted_partitions(&read(value))).collect();
+    let expected: Vec<_> =
+        RECORD_VALUES_HEX.iter().map(|value| with_sorted_partitions(&decode_record(value))).collect();
     let at = |world: &mut TxnFixture, record: usize| {
         world.now.wall = Timestamp(expected[record].transaction_last_update_timestamp_ms);
     };

@@ -4,23 +4,25 @@
 //! previous transaction has completed.
 
 use super::producer;
-use crate::{Add, End, Init, Markers, Partitions, Settings, Transactions, TxnReply};
+use crate::{
+    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Markers, Partitions, Settings, Transactions, TxnReply,
+};
 use coordinator_core::testing::{TestDriver, run_random_steps};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
 use std::collections::BTreeMap;
 use types::{ApiError, ProducerId, SeededRng};
 
 #[derive(Default)]
 struct Producers {
-    producers: Vec<Transaction>,
+    producers: Vec<ProducerIdAndEpoch>,
     pending_requests: BTreeMap<PendingRequestId, usize>,
     next_producer_id: i64,
     markers: Vec<Markers>,
     /// The outcome of each transaction, keyed by transactional ID and the producer ID and epoch in its markers.
-    outcomes: BTreeMap<(String, Transaction), TransactionOutcome>,
+    outcomes: BTreeMap<(String, ProducerIdAndEpoch), TransactionOutcome>,
 }
 
-const PRODUCERS: usize = 4;
+const PRODUCER_COUNT: usize = 4;
 
 fn transactional_id(client: usize) -> &'static str {
     if client.is_multiple_of(2) { "even" } else { "odd" }
@@ -30,7 +32,7 @@ impl TestDriver for Producers {
     type Machine = Transactions;
 
     fn new_machine(&mut self) -> Transactions {
-        self.producers.resize(PRODUCERS, producer(-1, -1));
+        self.producers.resize(PRODUCER_COUNT, producer(-1, -1));
         Transactions::new(Settings::default(), 2)
     }
 
@@ -42,7 +44,7 @@ impl TestDriver for Producers {
         ticket: PendingRequestId,
         effects: &mut Effects<Transactions>,
     ) {
-        let client = usize::try_from(rng.below(PRODUCERS as u64)).expect("few");
+        let client = usize::try_from(rng.below(PRODUCER_COUNT as u64)).expect("few");
         let (id, producer) = (transactional_id(client), self.producers[client]);
         self.next_producer_id += 1;
         let new_producer_id = Some(ProducerId(self.next_producer_id));
@@ -50,26 +52,26 @@ impl TestDriver for Producers {
             0..2 => {
                 self.pending_requests.insert(ticket, client);
                 let current_producer = (rng.below(2) == 0 && producer.0.0 >= 0).then_some(producer);
-                machine.init(
+                machine.init_producer_id(
                     now,
                     ticket,
-                    Init { id: id.into(), timeout_ms: 5_000, current_producer, new_producer_id },
+                    InitProducerIdParams { id: id.into(), timeout_ms: 5_000, current_producer, new_producer_id },
                     effects,
                 );
             }
             2..6 => {
                 let partition = i32::try_from(rng.below(3)).expect("few");
                 let (verify_only, partitions) = (rng.below(3) == 0, vec![("t".into(), partition)]);
-                let add = Add { id: id.into(), producer: producer, partitions, verify_only, client_version: 2 };
-                machine.add(now, ticket, add, effects);
+                let add = AddPartitionsParams { id: id.into(), producer, partitions, verify_only, client_version: 2 };
+                machine.add_partitions(now, ticket, add, effects);
             }
             6..8 => {
                 self.pending_requests.insert(ticket, client);
                 let outcome = if rng.below(2) == 0 { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
-                machine.end(
+                machine.end_txn(
                     now,
                     ticket,
-                    &End { id: id.into(), producer: producer, outcome, client_version: 2, new_producer_id },
+                    &EndTxnParams { id: id.into(), producer, outcome, client_version: 2, new_producer_id },
                     effects,
                 );
             }

@@ -51,7 +51,7 @@ impl ControllerFixture {
     }
 
     fn fence_broker(&mut self, node: i32) {
-        let records = self.controller.fence(NodeId(node));
+        let records = self.controller.fence_broker(NodeId(node));
         self.commit(ControllerResult { records, response: () });
     }
 
@@ -62,7 +62,11 @@ impl ControllerFixture {
 }
 
 /// Sends AlterPartition from broker 1 with the given ISR, as (broker ID, broker epoch) pairs.
-fn alter(rig: &mut ControllerFixture, isr: &[(i32, i64)], change: impl FnOnce(&mut PartitionData)) -> (i16, Vec<i32>) {
+fn alter_isr(
+    rig: &mut ControllerFixture,
+    isr: &[(i32, i64)],
+    change: impl FnOnce(&mut PartitionData),
+) -> (i16, Vec<i32>) {
     let now = partition(rig);
     let state = |(id, epoch): &(i32, i64)| BrokerState { broker_id: *id, broker_epoch: *epoch, ..Default::default() };
     let mut data = PartitionData {
@@ -84,10 +88,10 @@ fn alter(rig: &mut ControllerFixture, isr: &[(i32, i64)], change: impl FnOnce(&m
 #[test]
 fn alter_partition_applies_requested_isr() {
     let mut rig = fixture();
-    assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]));
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]));
     let now = partition(&rig);
     assert_eq!((ids(&now.isr), now.leader_epoch, now.partition_epoch), (vec![1, 3], LeaderEpoch(0), 1));
-    assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]), "an unchanged ISR should be accepted");
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]), "an unchanged ISR should be accepted");
     assert_eq!(partition(&rig).partition_epoch, 1);
 }
 
@@ -97,7 +101,7 @@ fn invalid_isr_changes_are_rejected() {
     let mut rig = fixture();
     let all = [(1, 1), (2, 2), (3, 3)];
     let code = |rig: &mut ControllerFixture, isr: &[(i32, i64)], change: fn(&mut PartitionData)| {
-        ErrorCode::from_code(alter(rig, isr, change).0).unwrap()
+        ErrorCode::from_code(alter_isr(rig, isr, change).0).unwrap()
     };
     assert_eq!(code(&mut rig, &all, |data| data.leader_epoch -= 1), ErrorCode::FencedLeaderEpoch);
     assert_eq!(code(&mut rig, &all, |data| data.leader_epoch += 1), ErrorCode::NotController);
@@ -305,7 +309,7 @@ fn leadership_returns_to_the_preferred_replica() {
     let epoch = partition(&rig).partition_epoch;
     let isr = |data: &mut PartitionData| data.partition_epoch = epoch;
     // Broker 2 is now the leader, so broker 1's request is rejected.
-    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3)], isr).0, ErrorCode::InvalidRequest.code());
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], isr).0, ErrorCode::InvalidRequest.code());
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
     let isr = Some(vec![1, 2, 3]);
     let record = PartitionChangeRecord { topic_id, partition_id: 0, isr, ..PartitionChangeRecord::default() };
@@ -330,7 +334,7 @@ fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
     for (mut rig, fenced) in [(fixture(), &[1][..]), (elr_fixture(), &[1]), (elr_fixture(), &[1, 2])] {
         assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
         assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
-        assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
+        assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
         fenced.iter().for_each(|node| rig.fence_broker(*node));
         assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
         let now = partition(&rig);
@@ -343,10 +347,10 @@ fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
 #[test]
 fn reassignment_that_lowers_replication_factor_waits_for_all_target_replicas_to_be_in_sync() {
     let mut rig = fixture();
-    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
     assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
     assert_eq!(ids(&partition(&rig).isr), [1, 2]);
-    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3)], |_| {}), (0, vec![1, 3]));
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], |_| {}), (0, vec![1, 3]));
     assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
 }
 
@@ -379,7 +383,7 @@ fn reassignment_can_complete_or_be_canceled() {
     assert_eq!(reassign(&mut rig, None), ErrorCode::None);
     assert_eq!(ids(&partition(&rig).replicas), [1, 3, 2]);
     assert_eq!(reassign(&mut rig, Some(vec![4, 1, 3])), ErrorCode::None);
-    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3), (4, 4)], |_| {}), (0, vec![1, 3, 4]));
+    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3), (4, 4)], |_| {}), (0, vec![1, 3, 4]));
     let now = partition(&rig);
     assert_eq!((ids(&now.replicas), now.leader, now.leader_epoch), (vec![4, 1, 3], NodeId(1), LeaderEpoch(2)));
     assert!(
@@ -447,7 +451,7 @@ fn unclean_election_happens_only_if_enabled() {
         let assignments =
             vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
         assert_eq!(rig.create(CreatableTopic { assignments, ..topic("t", -1, -1) }).0, ErrorCode::None);
-        assert_eq!(alter(&mut rig, &[(1, 1)], |_| {}).1, [1]);
+        assert_eq!(alter_isr(&mut rig, &[(1, 1)], |_| {}).1, [1]);
         rig.fence_broker(1);
         let now = partition(&rig);
         assert_eq!((now.leader, ids(&now.isr)), (leader, isr), "{value}");

@@ -14,12 +14,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, Offset, Uuid};
 
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+const BROKER_RESOURCE_TYPE: i8 = 4;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+const GROUP_RESOURCE_TYPE: i8 = 32;
 
-fn set(
+fn set_config(
     kind: i8,
     name: &'static str,
     key: &'static str,
@@ -43,11 +43,11 @@ fn set(
 fn non_dynamic_or_invalid_broker_configs_are_rejected() {
     let rig = ControllerFixture::new(1);
     let code = |kind, name, key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(kind, name, key, value), None);
+        let decision = rig.controller.incremental_alter_configs(&set_config(kind, name, key, value), None);
         ErrorCode::from_code(decision.response.responses[0].error_code).unwrap()
     };
-    assert_eq!(code(BROKER, "1", "max.connections", "10"), ErrorCode::None);
-    assert_eq!(code(BROKER, "", "log.retention.ms", "10"), ErrorCode::None);
+    assert_eq!(code(BROKER_RESOURCE_TYPE, "1", "max.connections", "10"), ErrorCode::None);
+    assert_eq!(code(BROKER_RESOURCE_TYPE, "", "log.retention.ms", "10"), ErrorCode::None);
     for (name, key, value) in [
         ("1", "listeners", "PLAINTEXT://:1"),
         ("", "listeners", "PLAINTEXT://:1"),
@@ -57,7 +57,7 @@ fn non_dynamic_or_invalid_broker_configs_are_rejected() {
         ("1", "max.connections", "many"),
         ("9", "max.connections", "10"),
     ] {
-        assert_eq!(code(BROKER, name, key, value), ErrorCode::InvalidRequest, "{name} {key}");
+        assert_eq!(code(BROKER_RESOURCE_TYPE, name, key, value), ErrorCode::InvalidRequest, "{name} {key}");
     }
 }
 
@@ -89,7 +89,9 @@ fn dynamic_config_update_modes_match_kafka_4_4_0() {
             ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => "a",
         });
         let takes = |broker| {
-            let decision = rig.controller.incremental_alter_configs(&set(BROKER, broker, row.name, value), None);
+            let decision = rig
+                .controller
+                .incremental_alter_configs(&set_config(BROKER_RESOURCE_TYPE, broker, row.name, value), None);
             decision.response.responses[0].error_code == 0
         };
         let modes = kafkas.get(row.name).copied().unwrap_or_default();
@@ -106,7 +108,7 @@ fn invalid_client_metrics_interval_returns_same_error_codes_as_kafka() {
     let cases = [("bbb", ErrorCode::InvalidConfig), ("5", ErrorCode::InvalidRequest), ("1000", ErrorCode::None)];
     for (value, expected) in cases {
         let decision =
-            rig.controller.incremental_alter_configs(&set(CLIENT_METRICS, "test", "interval.ms", value), None);
+            rig.controller.incremental_alter_configs(&set_config(CLIENT_METRICS, "test", "interval.ms", value), None);
         assert_eq!(decision.response.responses[0].error_code, expected.code(), "{value}");
     }
 }
@@ -136,7 +138,8 @@ fn registration_error_lists_all_unsupported_features_and_how_to_downgrade_them()
 fn group_configs_must_be_within_broker_bounds() {
     let rig = ControllerFixture::new(1);
     let code = |name, key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(GROUP, name, key, value), None);
+        let decision =
+            rig.controller.incremental_alter_configs(&set_config(GROUP_RESOURCE_TYPE, name, key, value), None);
         ErrorCode::from_code(decision.response.responses[0].error_code).unwrap()
     };
     assert_eq!(code("g", "consumer.session.timeout.ms", "50000"), ErrorCode::None);
@@ -154,7 +157,8 @@ fn group_session_timeout_must_exceed_heartbeat_interval() {
         &[("group.consumer.min.session.timeout.ms", "1"), ("group.consumer.max.heartbeat.interval.ms", "60000")],
     );
     let mut code = |key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(GROUP, "g", key, value), None);
+        let decision =
+            rig.controller.incremental_alter_configs(&set_config(GROUP_RESOURCE_TYPE, "g", key, value), None);
         let response = rig.commit(decision);
         ErrorCode::from_code(response.responses[0].error_code).unwrap()
     };
@@ -174,7 +178,7 @@ fn group_session_timeout_must_exceed_heartbeat_interval() {
 fn duplicate_config_resource_or_key_is_rejected() {
     let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 1, 1));
-    let one = set(TOPIC, "t", "retention.ms", "7").resources;
+    let one = set_config(TOPIC_RESOURCE_TYPE, "t", "retention.ms", "7").resources;
     let twice = IncrementalAlterConfigsRequest {
         resources: [one.clone(), one].concat(),
         ..IncrementalAlterConfigsRequest::default()
@@ -188,7 +192,7 @@ fn duplicate_config_resource_or_key_is_rejected() {
         ..Default::default()
     };
     let resource = alter_configs_request::AlterConfigsResource {
-        resource_type: TOPIC,
+        resource_type: TOPIC_RESOURCE_TYPE,
         resource_name: "t".into(),
         configs: vec![config("1"), config("2")],
         ..Default::default()

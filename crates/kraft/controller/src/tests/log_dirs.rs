@@ -33,7 +33,7 @@ fn send_heartbeat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[U
 }
 
 /// Creates a topic with the given replicas and each partition's log directories.
-fn create(rig: &mut ControllerFixture, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
+fn create_topic(rig: &mut ControllerFixture, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
     let assignments = (0..).zip(directories).map(|(partition_index, _)| CreatableReplicaAssignment {
         partition_index,
         broker_ids: replicas.to_vec(),
@@ -54,7 +54,7 @@ fn partition<'r>(rig: &'r ControllerFixture, name: &str, index: i32) -> &'r Part
 }
 
 /// Returns the leader, ISR and offline replicas.
-fn state(rig: &ControllerFixture, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
+fn leader_isr_and_offline(rig: &ControllerFixture, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
     let partition = partition(rig, name, index);
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let offline = rig.controller.image().offline_replicas(partition);
@@ -92,16 +92,16 @@ fn assign_replica_dirs_changes_only_replicas_of_the_given_broker() {
 #[test]
 fn offline_log_dir_affects_only_its_own_partitions() {
     let mut rig = fixture();
-    create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)], &[Uuid::UNASSIGNED_DIR]]);
+    create_topic(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)], &[Uuid::UNASSIGNED_DIR]]);
     let epoch = partition(&rig, "t", 1).leader_epoch;
     // The heartbeat writes two records: one that updates the broker's log directories, and one for the affected
     // partition.
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
     assert_eq!(rig.controller.image().broker(NodeId(1)).unwrap().record.log_dirs, [Uuid(1_000)]);
-    assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 0), (1, vec![1], vec![]));
     // The last ISR member stays, because only it has all committed records.
-    assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
-    assert_eq!(state(&rig, "t", 2), (1, vec![1], vec![]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (-1, vec![1], vec![1]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 2), (1, vec![1], vec![]));
     assert_eq!(partition(&rig, "t", 1).leader_epoch, LeaderEpoch(epoch.0 + 1));
     assert_eq!(
         send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]),
@@ -110,39 +110,39 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     );
     // Create a replica that is assigned to a log directory that is already offline. The next heartbeat must take the
     // replica offline too.
-    create(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
+    create_topic(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
-    assert_eq!(state(&rig, "late", 0), (-1, vec![1], vec![1]));
+    assert_eq!(leader_isr_and_offline(&rig, "late", 0), (-1, vec![1], vec![1]));
 }
 
 #[test]
 fn leader_is_reelected_only_when_its_log_dir_is_online() {
     let mut rig = fixture();
-    create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
+    create_topic(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
     // Simulate a restart after a crash, with one log directory missing. The broker was never fenced, so it still leads
     // a partition that it cannot open.
     register(&mut rig, 1, &[Uuid(1_000)], 50);
-    assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
-    assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 0), (1, vec![1], vec![]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (-1, vec![1], vec![1]));
     // Simulate a restart after a clean shutdown, in which the broker is fenced before it registers again.
-    let records = rig.controller.fence(NodeId(1));
+    let records = rig.controller.fence_broker(NodeId(1));
     rig.commit(ControllerResult { records, response: () });
     register(&mut rig, 1, &[Uuid(1_000)], 60);
-    assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
-    assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 0), (1, vec![1], vec![]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (-1, vec![1], vec![1]));
     register(&mut rig, 1, &[Uuid(1_000), Uuid(1_001)], 70);
-    assert_eq!(state(&rig, "t", 1), (1, vec![1], vec![]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (1, vec![1], vec![]));
 }
 
 #[test]
 fn follower_takes_over_from_failed_log_dir_only_if_its_own_log_dir_is_online() {
     let mut rig = fixture();
-    create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
+    create_topic(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
     send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
-    assert_eq!(state(&rig, "t", 1), (1, vec![1], vec![2]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (1, vec![1], vec![2]));
     send_heartbeat(&mut rig, 1, 1, &[Uuid(1_000)]);
-    assert_eq!(state(&rig, "t", 0), (2, vec![2], vec![1]));
-    assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 0), (2, vec![2], vec![1]));
+    assert_eq!(leader_isr_and_offline(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
 }
 
 /// The expected behavior was observed with Apache Kafka 4.4.0 in December 2026.
@@ -164,7 +164,7 @@ fn broker_with_only_cordoned_log_dir_keeps_leading_but_gets_no_new_partitions() 
 #[test]
 fn replica_on_new_disk_joins_isr_after_dir_assignment() {
     let mut rig = fixture();
-    create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
+    create_topic(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
     register(&mut rig, 2, &[Uuid(2_002)], 50);
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
     let join = |rig: &ControllerFixture| {

@@ -5,9 +5,9 @@ use protocol::messages::create_delegation_token_request::CreatableRenewers;
 use std::collections::BTreeMap;
 use types::{Monotonic, Offset, SeededRng};
 
-const HOUR: i64 = 3_600_000;
-const DAY: i64 = 24 * HOUR;
-const NOW: i64 = 1_000 * DAY;
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+const NOW_MS: i64 = 1_000 * DAY_MS;
 
 fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
     let settings = Settings {
@@ -25,7 +25,7 @@ fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
 
 fn controller_with_tokens() -> Controller {
     let key = TokenKey::new(&Secret::new("key"));
-    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY, expiry_time_ms: DAY }))
+    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY_MS, expiry_time_ms: DAY_MS }))
 }
 
 fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<'_> {
@@ -42,7 +42,7 @@ fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<
     }
 }
 
-fn applied<R>(controller: &mut Controller, decision: ControllerResult<R>) -> R {
+fn apply_records<R>(controller: &mut Controller, decision: ControllerResult<R>) -> R {
     decision.records.iter().for_each(|(record, _)| controller.apply(record));
     decision.response
 }
@@ -50,8 +50,8 @@ fn applied<R>(controller: &mut Controller, decision: ControllerResult<R>) -> R {
 type CreateTokenResult = Result<CreateDelegationTokenResponse<'static>, ErrorCode>;
 
 fn create(controller: &mut Controller, by: &str, request: &CreateDelegationTokenRequest<'_>) -> CreateTokenResult {
-    let decision = controller.create_token(request, &request_context(by, NOW));
-    let reply = applied(controller, decision);
+    let decision = controller.create_token(request, &request_context(by, NOW_MS));
+    let reply = apply_records(controller, decision);
     match ErrorCode::from_code(reply.error_code) {
         Some(ErrorCode::None) => Ok(reply),
         code => Err(code.expect("the error code should be known")),
@@ -61,14 +61,14 @@ fn create(controller: &mut Controller, by: &str, request: &CreateDelegationToken
 fn renew(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
     let request = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: millis, ..Default::default() };
     let decision = controller.renew_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
-    Ok(applied(controller, decision).expiry_timestamp_ms)
+    Ok(apply_records(controller, decision).expiry_timestamp_ms)
 }
 
 fn expire(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
     let request =
         ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: millis, ..Default::default() };
     let decision = controller.expire_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
-    Ok(applied(controller, decision).expiry_timestamp_ms)
+    Ok(apply_records(controller, decision).expiry_timestamp_ms)
 }
 
 fn request_for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenRequest<'static> {
@@ -87,13 +87,13 @@ fn token_is_created_renewed_and_expired() {
         .expect("the token should be created");
     assert_eq!((&*token.principal_type, &*token.principal_name), ("User", "alice"));
     assert_eq!((token.issue_timestamp_ms, token.expiry_timestamp_ms, token.max_timestamp_ms), {
-        (NOW, NOW + DAY, NOW + 7 * DAY)
+        (NOW_MS, NOW_MS + DAY_MS, NOW_MS + 7 * DAY_MS)
     });
     assert_eq!((token.token_id.len(), token.hmac.len()), (22, 64));
     assert!(controller.image().delegation_token(&token.token_id).is_some());
-    let later = NOW + 6 * HOUR;
+    let later = NOW_MS + 6 * HOUR_MS;
     assert_eq!(renew(&mut controller, "User:alice", later, &token.hmac, 10_000), Ok(later + 10_000));
-    assert_eq!(renew(&mut controller, "User:alice", later, &token.hmac, -1), Ok(later + DAY));
+    assert_eq!(renew(&mut controller, "User:alice", later, &token.hmac, -1), Ok(later + DAY_MS));
     assert_eq!(expire(&mut controller, "User:alice", later, &token.hmac, 1_000), Ok(later + 1_000));
     let late = later + 1_001;
     assert_eq!(renew(&mut controller, "User:alice", late, &token.hmac, -1), Err(ErrorCode::DelegationTokenExpired));
@@ -105,15 +105,15 @@ fn token_is_created_renewed_and_expired() {
 #[test]
 fn token_cannot_outlive_its_max_lifetime() {
     let mut controller = controller_with_tokens();
-    let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR, ..CreateDelegationTokenRequest::default() };
+    let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR_MS, ..CreateDelegationTokenRequest::default() };
     let token = create(&mut controller, "User:alice", &short).expect("the token should be created");
-    assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (NOW + HOUR, NOW + HOUR));
-    assert_eq!(renew(&mut controller, "User:alice", NOW + 1, &token.hmac, DAY), Ok(NOW + HOUR));
+    assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (NOW_MS + HOUR_MS, NOW_MS + HOUR_MS));
+    assert_eq!(renew(&mut controller, "User:alice", NOW_MS + 1, &token.hmac, DAY_MS), Ok(NOW_MS + HOUR_MS));
     let long = CreateDelegationTokenRequest { max_lifetime_ms: i64::MAX, ..CreateDelegationTokenRequest::default() };
     let token = create(&mut controller, "User:alice", &long).expect("the token should be created");
-    assert_eq!(token.max_timestamp_ms, NOW + 7 * DAY);
-    let old = controller.remove_expired_tokens(Timestamp(NOW + HOUR + 1));
-    applied(&mut controller, ControllerResult { records: old, response: () });
+    assert_eq!(token.max_timestamp_ms, NOW_MS + 7 * DAY_MS);
+    let old = controller.remove_expired_tokens(Timestamp(NOW_MS + HOUR_MS + 1));
+    apply_records(&mut controller, ControllerResult { records: old, response: () });
     let left: Vec<_> = controller.image().delegation_tokens().map(|token| token.token_id.to_string()).collect();
     assert_eq!(left, [token.token_id], "the short-lived token should be removed");
 }
@@ -136,12 +136,12 @@ fn only_owner_and_renewers_can_renew_or_expire_a_token() {
     let token = create(&mut controller, "User:alice", &renewers("User")).expect("the token should be created");
     assert_eq!((&*token.principal_name, &*token.token_requester_principal_name), ("carol", "alice"));
     for (principal, may) in [("User:bob", true), ("User:carol", true), ("User:alice", false), ("Group:carol", false)] {
-        let expected = if may { Ok(NOW + DAY) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) };
-        assert_eq!(renew(&mut controller, principal, NOW, &token.hmac, -1), expected, "{principal}");
-        let ended = expire(&mut controller, principal, NOW, &token.hmac, DAY);
+        let expected = if may { Ok(NOW_MS + DAY_MS) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) };
+        assert_eq!(renew(&mut controller, principal, NOW_MS, &token.hmac, -1), expected, "{principal}");
+        let ended = expire(&mut controller, principal, NOW_MS, &token.hmac, DAY_MS);
         assert_eq!(ended, expected, "{principal}");
     }
-    assert_eq!(renew(&mut controller, "User:bob", NOW, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
+    assert_eq!(renew(&mut controller, "User:bob", NOW_MS, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
 }
 
 /// A token always authenticates as a `User`, so an owner of any other principal type must be rejected (S37 in
@@ -175,5 +175,5 @@ fn tokens_are_disabled_without_a_secret_key() {
     let mut controller = controller(None);
     let request = CreateDelegationTokenRequest::default();
     assert_eq!(create(&mut controller, "User:alice", &request), Err(ErrorCode::DelegationTokenAuthDisabled));
-    assert_eq!(renew(&mut controller, "User:alice", NOW, b"x", -1), Err(ErrorCode::DelegationTokenAuthDisabled));
+    assert_eq!(renew(&mut controller, "User:alice", NOW_MS, b"x", -1), Err(ErrorCode::DelegationTokenAuthDisabled));
 }

@@ -16,11 +16,11 @@ use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use types::{LeaderEpoch, NodeId, Uuid};
 
-fn topic(id: u128, name: &'static str) -> MetadataRecord<'static> {
+fn topic_record(id: u128, name: &'static str) -> MetadataRecord<'static> {
     TopicRecord { name: Cow::Borrowed(name), topic_id: Uuid(id), ..TopicRecord::default() }.into()
 }
 
-fn partition(id: u128, index: i32) -> MetadataRecord<'static> {
+fn partition_record(id: u128, index: i32) -> MetadataRecord<'static> {
     PartitionRecord {
         partition_id: index,
         topic_id: Uuid(id),
@@ -35,7 +35,7 @@ fn partition(id: u128, index: i32) -> MetadataRecord<'static> {
     .into()
 }
 
-fn level(level: i16) -> MetadataRecord<'static> {
+fn metadata_version_record(level: i16) -> MetadataRecord<'static> {
     FeatureLevelRecord {
         name: Cow::Borrowed("metadata.version"),
         feature_level: level,
@@ -62,7 +62,7 @@ fn leader_change_bumps_leader_and_partition_epochs() {
         }
         .into()
     };
-    let image = image(&[topic(9, "t"), partition(9, 0), change(-1), change(-2)]);
+    let image = image(&[topic_record(9, "t"), partition_record(9, 0), change(-1), change(-2)]);
     let found = image.topics().by_name("t").unwrap().partition(0).unwrap();
     assert_eq!((found.leader, found.leader_epoch, found.partition_epoch), (NodeId::NONE, LeaderEpoch(1), 2));
 }
@@ -70,7 +70,7 @@ fn leader_change_bumps_leader_and_partition_epochs() {
 #[test]
 fn metadata_transaction_is_visible_only_after_it_ends() {
     let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
-    let mut image = image(&[begin_txn, topic(9, "t")]);
+    let mut image = image(&[begin_txn, topic_record(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());
     image.apply(&EndTransactionRecord::default().into(), &mut MetadataChanges::default());
     assert_eq!(image.topics().len(), 1);
@@ -86,7 +86,7 @@ fn removing_a_topic_removes_its_configs() {
         ..ConfigRecord::default()
     }
     .into();
-    let mut image = image(&[topic(9, "t"), config]);
+    let mut image = image(&[topic_record(9, "t"), config]);
     assert_eq!(image.configs(2, "t").count(), 1);
     image.apply(
         &RemoveTopicRecord { topic_id: Uuid(9), ..RemoveTopicRecord::default() }.into(),
@@ -99,12 +99,12 @@ proptest! {
     /// Writing and reading a snapshot yields the same image at every `metadata.version`.
     #[test]
     fn snapshots_replay_to_the_same_image(mv in 7_i16..=33, picks in proptest::collection::vec((0_u8..6, 1_u128..5, 0_i32..3), 0..60)) {
-        let mut records = vec![level(mv)];
+        let mut records = vec![metadata_version_record(mv)];
         for (kind, id, n) in picks {
             let name = ["a", "b", "c", "d", "e"][usize::try_from(id).unwrap()];
             records.push(match kind {
-                0 => topic(id + 200, name),
-                1 => partition(id + 200, n),
+                0 => topic_record(id + 200, name),
+                1 => partition_record(id + 200, n),
                 2 => RemoveTopicRecord { topic_id: Uuid(id + 200), ..RemoveTopicRecord::default() }.into(),
                 3 => RegisterBrokerRecord { broker_id: n, broker_epoch: 7, fenced: id % 2 == 0, ..RegisterBrokerRecord::default() }.into(),
                 4 => ConfigRecord { resource_type: 2, resource_name: Cow::Borrowed(name), name: Cow::Borrowed("x"), value: (n > 0).then_some(Cow::Borrowed("v")), ..ConfigRecord::default() }.into(),

@@ -77,7 +77,7 @@ pub(super) struct FollowerState {
     /// Whether this leader has responded to a fetch. Once it has, this node denies pre-votes.
     pub(super) fetched: bool,
     /// The snapshot being fetched from the leader. Log fetches are paused in the meantime.
-    pub(super) fetching_snapshot: Option<SnapshotId>,
+    pub(super) snapshot_being_fetched: Option<SnapshotId>,
     /// The earliest time to send the next voter change request to the leader.
     pub(super) next_voter_change_at: Monotonic,
     /// Whether the leader has acknowledged this node's UpdateRaftVoter request. Used in a static quorum, where no log
@@ -88,7 +88,7 @@ pub(super) struct FollowerState {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Votes {
     granted: BTreeSet<NodeId>,
-    denied: BTreeSet<NodeId>,
+    denied_by: BTreeSet<NodeId>,
 }
 
 impl Quorum {
@@ -98,7 +98,7 @@ impl Quorum {
         match &self.role {
             Role::Starting => Some(self.now),
             Role::Unattached { deadline } | Role::Resigned { deadline } => Some(*deadline),
-            Role::Follower(following) if following.fetching_snapshot.is_some() => Some(following.deadline),
+            Role::Follower(following) if following.snapshot_being_fetched.is_some() => Some(following.deadline),
             Role::Follower(following) => Some(following.deadline.min(following.next_fetch_at)),
             Role::Campaigning { deadline, retry_at, .. } => Some(*deadline.min(retry_at)),
             Role::Leader { resend_begin_epoch_at, delayed_fetches, .. } => {
@@ -118,8 +118,10 @@ impl Quorum {
             Role::Starting => self.start(out),
             Role::Unattached { deadline } if now >= *deadline => self.discover_leader(out),
             Role::Follower(following) if now >= following.deadline => self.discover_leader(out),
-            Role::Follower(following) if now >= following.next_fetch_at && following.fetching_snapshot.is_none() => {
-                self.fetch(out)
+            Role::Follower(following)
+                if now >= following.next_fetch_at && following.snapshot_being_fetched.is_none() =>
+            {
+                self.fetch_from_leader_if_ready(out)
             }
             Role::Campaigning { pre_vote: false, deadline, .. } if now >= *deadline => self.request_votes(true, out),
             Role::Campaigning { deadline, .. } if now >= *deadline => self.abandon_pre_vote(out),
@@ -153,7 +155,7 @@ impl Quorum {
 
     fn start(&mut self, out: &mut Vec<Output>) {
         match self.state.leader {
-            _ if self.is_voter() && self.majority() == 1 => self.become_candidate(out),
+            _ if self.is_voter() && self.majority_size() == 1 => self.become_candidate(out),
             Some(leader) if leader != self.local_id() => self.become_follower(leader, out),
             _ => self.back_off_election(out),
         }
@@ -181,14 +183,14 @@ impl Quorum {
         }
     }
 
-    fn jitter(&mut self, at_most: Duration) -> Duration {
+    fn random_jitter(&mut self, at_most: Duration) -> Duration {
         let nanos = u64::try_from(at_most.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(self.rng.below(nanos.max(1)))
     }
 
     fn election_deadline(&mut self) -> Monotonic {
         let timeout = self.settings.timeouts.election_timeout;
-        let jitter = self.jitter(timeout);
+        let jitter = self.random_jitter(timeout);
         self.now.plus(timeout).plus(jitter)
     }
 
@@ -215,7 +217,7 @@ impl Quorum {
         let state = ElectionState { epoch, leader, voted, static_voters: self.state.static_voters.clone() };
         if state != self.state {
             self.state = state;
-            out.push(Output::Persist(self.state.clone()));
+            out.push(Output::PersistElectionState(self.state.clone()));
         }
     }
 
@@ -298,7 +300,7 @@ impl Quorum {
             pre_vote: *pre_vote,
         };
         let unresponsive =
-            peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied.contains(node));
+            peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied_by.contains(node));
         out.extend(unresponsive.map(|to| Output::SendRequest { to, request: Request::Vote(request(to)) }));
     }
 
@@ -311,8 +313,8 @@ impl Quorum {
         }
         let up_to_date = request.log_end >= self.log.last_epoch_end();
         let local_dir = self.settings.local_replica.directory_id;
-        let is_for_self =
-            [local_dir, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(InjectedBug::ReplacedDiskVotes);
+        let is_for_self = [local_dir, Uuid::ZERO].contains(&request.voter_directory_id)
+            || self.has_injected_bug(InjectedBug::ReplacedDiskVotes);
         // If a candidate with an outdated log asks this observer for its vote, the observer must run for election
         // itself. It has to deny the vote, so the election would otherwise never complete.
         self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
@@ -330,7 +332,7 @@ impl Quorum {
         // shows that it has since lost the leader, and its log is too far behind for it to win, so ask it again.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
-            && votes.denied.remove(&from)
+            && votes.denied_by.remove(&from)
         {
             self.send_vote_requests(out);
         }
@@ -341,7 +343,7 @@ impl Quorum {
     fn grants_pre_votes(&self) -> bool {
         match &self.role {
             Role::Leader { .. } => false,
-            Role::Follower(following) => !following.fetched || self.has(InjectedBug::PreVoteDespiteLeader),
+            Role::Follower(following) => !following.fetched || self.has_injected_bug(InjectedBug::PreVoteDespiteLeader),
             Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => true,
         }
     }
@@ -360,7 +362,7 @@ impl Quorum {
         }
         let actions = out.len();
         self.set_election_state(self.state.epoch, None, Some(key), out);
-        if self.has(InjectedBug::VoteNotPersisted) {
+        if self.has_injected_bug(InjectedBug::VoteNotPersisted) {
             out.truncate(actions);
         }
         self.become_unattached(self.state.epoch, out);
@@ -383,15 +385,15 @@ impl Quorum {
         if response.granted {
             votes.granted.insert(from)
         } else {
-            votes.denied.insert(from)
+            votes.denied_by.insert(from)
         };
         self.count_votes(out);
     }
 
     fn count_votes(&mut self, out: &mut Vec<Output>) {
-        let majority = self.majority();
+        let majority = self.majority_size();
         let Role::Campaigning { pre_vote, votes, .. } = &self.role else { return };
-        let can_still_win = votes.denied.len() + majority <= self.voter_states.len();
+        let can_still_win = votes.denied_by.len() + majority <= self.voter_states.len();
         match (votes.granted.len() >= majority, *pre_vote) {
             (true, true) => self.become_candidate(out),
             (true, false) => self.start_leader_epoch(out),
@@ -404,8 +406,8 @@ impl Quorum {
     /// Backs off briefly after a lost election or before the first one. If another candidate was faster, this node will
     /// learn of it soon.
     fn back_off_election(&mut self, out: &mut Vec<Output>) {
-        let delay =
-            self.settings.timeouts.election_stagger * 2 + self.jitter(self.settings.timeouts.election_stagger * 4);
+        let delay = self.settings.timeouts.election_stagger * 2
+            + self.random_jitter(self.settings.timeouts.election_stagger * 4);
         let deadline = self.now.plus(delay);
         self.transition_to(Role::Unattached { deadline }, out);
     }
@@ -413,7 +415,7 @@ impl Quorum {
     pub(super) fn become_leader(&mut self, out: &mut Vec<Output>) {
         let me = self.local_id();
         for (node, state) in &mut self.voter_states {
-            state.durable_end = if *node == me { self.durable_end } else { Offset::NONE };
+            state.durable_end_offset = if *node == me { self.durable_end_offset } else { Offset::NONE };
         }
         let fetched_at = self.peers().into_iter().map(|node| (node, self.now)).collect();
         let (delayed_fetches, replicas, reported_voters) = Default::default();
@@ -444,7 +446,7 @@ impl Quorum {
     /// itself.
     fn quorum_deadline(&self) -> Option<Monotonic> {
         let Role::Leader { fetched_at, .. } = &self.role else { return None };
-        let others = self.majority() - usize::from(self.is_voter());
+        let others = self.majority_size() - usize::from(self.is_voter());
         let mut times: Vec<Monotonic> = fetched_at.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
         let oldest_needed = times.get(others.checked_sub(1)?)?;
@@ -459,15 +461,15 @@ impl Quorum {
         if is_voter && let Some(at) = fetched_at.get_mut(&from) {
             *at = now;
         }
-        let before = replicas.get(&from).map_or(Timestamp::NONE, |state| state.last_caught_up);
+        let before = replicas.get(&from).map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time);
         if replicas.len() < REPLICAS_MAX || replicas.contains_key(&from) {
             let state = ReplicaState {
                 directory_id: request.directory_id,
                 log_end: request.log_end.end,
                 high_watermark: request.high_watermark,
                 fetched_at: now,
-                last_fetch: wall,
-                last_caught_up: if request.log_end.end >= log_end { wall } else { before },
+                last_fetch_wall_time: wall,
+                last_caught_up_wall_time: if request.log_end.end >= log_end { wall } else { before },
             };
             replicas.insert(from, state);
         }
@@ -481,7 +483,7 @@ impl Quorum {
         }
         let epoch = self.state.epoch;
         let mut successors = self.peers();
-        successors.sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end));
+        successors.sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end_offset));
         let deadline = self.election_deadline();
         self.transition_to(Role::Resigned { deadline }, out);
         for to in self.peers() {
@@ -504,7 +506,7 @@ impl Quorum {
             && !votes.granted.contains(&node)
             && self.voter_states.contains_key(&node)
         {
-            votes.denied.insert(node);
+            votes.denied_by.insert(node);
             self.count_votes(out);
         }
     }
@@ -514,7 +516,7 @@ impl Quorum {
         let later = self.now.plus(self.settings.timeouts.retry_backoff);
         if let Role::Follower(following) = &mut self.role
             && following.leader == node
-            && following.fetching_snapshot.is_none()
+            && following.snapshot_being_fetched.is_none()
         {
             following.in_flight_fetch = None;
             following.next_fetch_at = following.next_fetch_at.min(later);
@@ -525,7 +527,7 @@ impl Quorum {
     fn schedule_successor_election(&mut self, leader: NodeId, successors: &[NodeId]) {
         let rank = successors.iter().position(|node| *node == self.local_id()).unwrap_or(successors.len());
         let step = self.settings.timeouts.election_stagger;
-        let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.jitter(step / 2);
+        let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.random_jitter(step / 2);
         let deadline = self.now.plus(delay);
         if let Role::Follower(following) = &mut self.role
             && following.leader == leader

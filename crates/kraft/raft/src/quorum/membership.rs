@@ -20,11 +20,11 @@ use types::{NodeId, Offset};
 impl Quorum {
     /// Applies the current voter set to the per-voter state.
     pub(super) fn on_voters_changed(&mut self) {
-        let (me, durable_end) = (self.local_id(), self.durable_end);
+        let (me, durable_end_offset) = (self.local_id(), self.durable_end_offset);
         let state = |voter: &Voter| {
             let known = self.voter_states.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
-            let durable_end = if voter.node == me { durable_end } else { Offset::NONE };
-            let new = VoterState { directory_id: voter.directory_id, durable_end };
+            let durable_end_offset = if voter.node == me { durable_end_offset } else { Offset::NONE };
+            let new = VoterState { directory_id: voter.directory_id, durable_end_offset };
             (voter.node, known.copied().unwrap_or(new))
         };
         self.voter_states = self.voters.latest().voters.values().map(state).collect();
@@ -41,12 +41,12 @@ impl Quorum {
     /// committed, a candidate's vote request tells it that it is still needed.
     pub(super) fn may_lead(&self) -> bool {
         let me = &self.settings.local_replica;
-        let was_voter = || self.voters.voters_at(self.high_watermark).has(me.node, me.directory_id);
+        let was_voter = || self.voters.voters_at(self.high_watermark).contains_replica(me.node, me.directory_id);
         self.is_voter() || self.must_start_election || was_voter()
     }
 
     /// Returns this node's entry as it should appear in `voters`.
-    fn described(&self, voters: &VoterSet) -> Voter {
+    fn local_voter_entry(&self, voters: &VoterSet) -> Voter {
         let mut me = self.settings.local_replica.clone();
         if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
             me.endpoints.clone_from(&known.endpoints);
@@ -60,7 +60,7 @@ impl Quorum {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
         if self.is_voter() {
-            voters.voters.insert(self.local_id(), self.described(latest));
+            voters.voters.insert(self.local_id(), self.local_voter_entry(latest));
         }
         let is_changed = self.voters.latest_offset() == Offset::NONE || voters != *latest;
         (latest.kraft_version > 0 && is_changed).then_some(voters)
@@ -73,7 +73,7 @@ impl Quorum {
             add_control(batch, self.wall_time, ControlType::KRaftVersion, &KRaftVersion { level }.encode());
         }
         let offset = self.log_end().plus(i64::from(batch.record_count()));
-        let record = voters.record().expect("only a dynamic quorum should write a voters record");
+        let record = voters.to_voters_record().expect("only a dynamic quorum should write a voters record");
         add_control(batch, self.wall_time, ControlType::KRaftVoters, &record.encode());
         self.voters.push(offset, voters);
         self.on_voters_changed();
@@ -82,7 +82,7 @@ impl Quorum {
 
     /// Performs a voter change, or responds with the reason that it was rejected.
     pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<Output>) {
-        let outcome = match self.changed_voters(change) {
+        let outcome = match self.voters_after_change(change) {
             Ok(Some(voters)) => {
                 let mut batch = self.batch_builder(true);
                 let offset = self.add_voters(&mut batch, voters);
@@ -104,7 +104,7 @@ impl Quorum {
     }
 
     /// Returns the voter set after a change, or `None` if no record is needed.
-    fn changed_voters(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterChangeOutcome> {
+    fn voters_after_change(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterChangeOutcome> {
         let is_settled = self.can_change_voters();
         let mut voters = self.voters.latest().clone();
         let Role::Leader { reported_voters, replicas, .. } = &mut self.role else {
@@ -115,7 +115,7 @@ impl Quorum {
                 return Err(VoterChangeOutcome::NotLeader);
             }
             VoterChange::Update { voter, .. } => {
-                if !voters.has(voter.node, voter.directory_id) {
+                if !voters.contains_replica(voter.node, voter.directory_id) {
                     return Err(VoterChangeOutcome::Unknown);
                 }
                 if voters.kraft_version == 0 {
@@ -129,7 +129,7 @@ impl Quorum {
             VoterChange::Upgrade if voters.kraft_version > 0 => return Ok(None),
             VoterChange::Upgrade => {
                 let mut reported_voters = reported_voters.clone();
-                reported_voters.insert(self.settings.local_replica.node, self.described(&voters));
+                reported_voters.insert(self.settings.local_replica.node, self.local_voter_entry(&voters));
                 reported_voters.retain(|node, voter| voters.voters.contains_key(node) && voter.max_kraft_version > 0);
                 if reported_voters.len() < voters.voters.len() {
                     return Err(VoterChangeOutcome::VoterNotReady);
@@ -168,7 +168,8 @@ impl Quorum {
         let Role::Leader { replicas, .. } = &self.role else { return false };
         let timeout = self.settings.timeouts.voter_liveness_timeout();
         let lives = |voter: &&Voter| {
-            let replica = replicas.get(&voter.node).filter(|state| voters.has(voter.node, state.directory_id));
+            let replica =
+                replicas.get(&voter.node).filter(|state| voters.contains_replica(voter.node, state.directory_id));
             voter.node == self.local_id() || replica.is_some_and(|state| self.now.since(state.fetched_at) < timeout)
         };
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
@@ -178,9 +179,11 @@ impl Quorum {
     /// Until then, an earlier leader could be reelected and use a different majority to commit a change that the
     /// current leader has never seen.
     fn can_change_voters(&self) -> bool {
-        let leads_for_sure = self.high_watermark > self.epoch_start || self.has(InjectedBug::EarlyVoterChange);
+        let leads_for_sure =
+            self.high_watermark > self.epoch_start || self.has_injected_bug(InjectedBug::EarlyVoterChange);
         leads_for_sure
-            && (self.high_watermark > self.voters.latest_offset() || self.has(InjectedBug::OverlappingVoterChanges))
+            && (self.high_watermark > self.voters.latest_offset()
+                || self.has_injected_bug(InjectedBug::OverlappingVoterChanges))
     }
 
     /// Completes a voter change once it is committed.
@@ -212,8 +215,8 @@ impl Quorum {
     fn needed_voter_change(&self, is_acked: bool) -> Option<VoterChange> {
         let (voters, me) = (self.voters.latest(), &self.settings.local_replica);
         match voters.voters.get(&me.node) {
-            Some(known) if voters.has(me.node, me.directory_id) => {
-                let voter = self.described(voters);
+            Some(known) if voters.contains_replica(me.node, me.directory_id) => {
+                let voter = self.local_voter_entry(voters);
                 let is_changed = if voters.kraft_version == 0 { !is_acked } else { voter != *known };
                 is_changed.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
             }

@@ -43,23 +43,24 @@ impl Quorum {
             next_fetch_at,
             in_flight_fetch: None,
             fetched: false,
-            fetching_snapshot: None,
+            snapshot_being_fetched: None,
             next_voter_change_at: self.now,
             is_update_acked: false,
         };
         self.transition_to(Role::Follower(following), out);
-        self.fetch(out);
+        self.fetch_from_leader_if_ready(out);
     }
 
-    pub(super) fn fetch(&mut self, out: &mut Vec<Output>) {
-        let is_synced = self.durable_end >= self.log_end() || self.has(InjectedBug::CountsUnsyncedRecords);
+    pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<Output>) {
+        let is_synced =
+            self.durable_end_offset >= self.log_end() || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
         let again = self.now.plus(self.settings.timeouts.fetch_wait).plus(self.settings.timeouts.request_timeout);
         let correlation = self.correlation + 1;
         let Role::Follower(following) = &mut self.role else { return };
         following.next_fetch_at = again;
         // Fetch only if the whole log is on disk and no snapshot is being fetched. If a sync is still in progress,
         // `fetch_when_durable` sends the fetch when the sync completes.
-        if is_synced && following.fetching_snapshot.is_none() {
+        if is_synced && following.snapshot_being_fetched.is_none() {
             following.in_flight_fetch = Some(correlation);
             let leader = following.leader;
             self.send_fetch(leader, out);
@@ -82,7 +83,7 @@ impl Quorum {
         if let Role::Follower(following) = &self.role
             && following.in_flight_fetch.is_none()
         {
-            self.fetch(out);
+            self.fetch_from_leader_if_ready(out);
         }
     }
 
@@ -119,7 +120,7 @@ impl Quorum {
             return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
         }
         let known = self.log.epoch_end(request.log_end.epoch);
-        let is_ignored = self.has(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
+        let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
         if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored {
             // If the follower's epoch is older than every epoch in this log, report the follower's own epoch as ending
             // at the log start offset. Do not report -1, because Kafka followers treat a negative epoch as no
@@ -215,12 +216,12 @@ impl Quorum {
         following.deadline = deadline;
         (self.must_start_election, self.last_leader) = (false, Some((from, now)));
         if let Some(snapshot) = response.snapshot {
-            following.fetching_snapshot = Some(snapshot);
+            following.snapshot_being_fetched = Some(snapshot);
             return out.push(Output::Load { from, snapshot });
         }
         if let Some(diverging) = response.diverging {
-            self.truncate(diverging, out);
-            return self.fetch(out);
+            self.truncate_diverging_records(diverging, out);
+            return self.fetch_from_leader_if_ready(out);
         }
         let is_valid = response.records.is_empty() || self.accept_batches(&response.records);
         if !is_valid {
@@ -232,13 +233,13 @@ impl Quorum {
         }
         self.leader_high_watermark = response.high_watermark;
         self.advance_follower_high_watermark(out);
-        self.fetch(out);
+        self.fetch_from_leader_if_ready(out);
         self.send_voter_change(out);
     }
 
     /// Truncates records that the leader does not have (KIP-595). The logs agree up to the smaller end offset of their
     /// last common epoch.
-    fn truncate(&mut self, diverging: EpochEnd, out: &mut Vec<Output>) {
+    fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<Output>) {
         let mine = self.log.epoch_end(diverging.epoch);
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
         assert!(
@@ -249,12 +250,12 @@ impl Quorum {
         );
         if end < self.log_end() {
             self.log.truncate(end);
-            self.durable_end = self.durable_end.min(end);
+            self.durable_end_offset = self.durable_end_offset.min(end);
             self.voters.truncate(end);
             self.on_voters_changed();
             let me = self.local_id();
             if let Some(state) = self.voter_states.get_mut(&me) {
-                state.durable_end = state.durable_end.min(end);
+                state.durable_end_offset = state.durable_end_offset.min(end);
             }
             out.push(Output::Truncate(end));
         }
@@ -288,7 +289,7 @@ impl Quorum {
 
     /// Advances a follower's high watermark to the leader's, capped at the follower's synced offset.
     pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<Output>) {
-        let committed = self.leader_high_watermark.min(self.durable_end);
+        let committed = self.leader_high_watermark.min(self.durable_end_offset);
         if matches!(self.role, Role::Follower(_)) && committed > self.high_watermark {
             self.high_watermark = committed;
             out.push(Output::HighWatermark(committed));
@@ -306,7 +307,7 @@ impl Quorum {
     /// Returns whether this snapshot is still needed. The leader may have changed during the fetch.
     #[must_use]
     pub fn is_fetching_snapshot(&self, snapshot: SnapshotId) -> bool {
-        matches!(&self.role, Role::Follower(following) if following.fetching_snapshot == Some(snapshot))
+        matches!(&self.role, Role::Follower(following) if following.snapshot_being_fetched == Some(snapshot))
     }
 
     pub(super) fn on_snapshot_loaded(&mut self, snapshot: SnapshotId, voters: Option<VoterSet>, out: &mut Vec<Output>) {
@@ -315,7 +316,7 @@ impl Quorum {
         }
         let floor = EpochEnd::from(snapshot);
         self.log = LogEpochs::new(floor, [], floor.end);
-        self.durable_end = floor.end;
+        self.durable_end_offset = floor.end;
         let is_in_log = voters.is_some();
         let last = if is_in_log { Offset(floor.end.0 - 1) } else { Offset::NONE };
         self.voters = VoterHistory::new(last, voters.unwrap_or_else(|| self.settings.voters.clone()));
@@ -326,13 +327,13 @@ impl Quorum {
             out.push(Output::HighWatermark(floor.end));
         }
         self.on_snapshot_failed();
-        self.fetch(out);
+        self.fetch_from_leader_if_ready(out);
     }
 
     pub(super) fn on_snapshot_failed(&mut self) {
         let later = self.now.plus(self.settings.timeouts.retry_backoff);
         if let Role::Follower(following) = &mut self.role {
-            following.fetching_snapshot = None;
+            following.snapshot_being_fetched = None;
             following.next_fetch_at = later;
         }
     }

@@ -40,7 +40,9 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Outp
 #[test]
 fn sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected_leader(1, true, 0);
-    let [Output::Persist(vote), Output::Persist(leader), Output::Append(batch)] = out.as_slice() else {
+    let [Output::PersistElectionState(vote), Output::PersistElectionState(leader), Output::Append(batch)] =
+        out.as_slice()
+    else {
         panic!("{out:?}")
     };
     assert_eq!((vote.epoch, vote.leader, vote.voted), (LeaderEpoch(1), None, Some((NodeId(1), Uuid(1_001)))));
@@ -57,7 +59,10 @@ fn sole_voter_persists_its_vote_before_leading() {
 fn one_of_three_voters_cannot_elect_itself() {
     let (quorum, out) = elected_leader(3, false, 0);
     assert!(!quorum.is_leader());
-    assert!(matches!(out.as_slice(), [Output::Persist(_), Output::SendRequest { .. }, Output::SendRequest { .. }]));
+    assert!(matches!(
+        out.as_slice(),
+        [Output::PersistElectionState(_), Output::SendRequest { .. }, Output::SendRequest { .. }]
+    ));
 }
 
 #[test]
@@ -93,7 +98,7 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
 #[test]
 fn fetch_with_epoch_older_than_leader_log_gets_nonnegative_diverging_epoch() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
-    quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(1)), &mut out);
+    quorum.step(Monotonic(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(1)), &mut out);
     quorum.state.epoch = LeaderEpoch(2);
     quorum.log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(2), Offset::ZERO)], Offset(1));
     out.clear();
@@ -130,18 +135,18 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
     };
     assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records should still be returned");
     assert_eq!(reported(&mut quorum, 11), None, "the fetch should wait, because nothing has changed");
-    quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(11)), &mut Vec::new());
+    quorum.step(Monotonic(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(11)), &mut Vec::new());
     assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
 
 /// Reports divergence at `end` to a follower with ten records, five of them committed. Returns its new log end offset.
-fn diverge_at(end: i64) -> Offset {
+fn log_end_after_divergence(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
     let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
     let log = LogEpochs::new(EpochEnd::EMPTY, [(epoch, Offset::ZERO)], Offset(10));
     let (mut follower, mut out) = (Quorum::new(settings, state, log, first), Vec::new());
-    (follower.high_watermark, follower.durable_end) = (Offset(5), Offset(10));
+    (follower.high_watermark, follower.durable_end_offset) = (Offset(5), Offset(10));
     follower.step(Monotonic(0), Timestamp(0), RaftInput::Tick, &mut out);
     let Some(Output::SendRequest { request: Request::Fetch(fetch), .. }) = out.pop() else { panic!("{out:?}") };
     let diverging = Some(EpochEnd { epoch, end: Offset(end) });
@@ -152,8 +157,9 @@ fn diverge_at(end: i64) -> Offset {
 
 #[test]
 fn follower_halts_instead_of_truncating_committed_records() {
-    assert_eq!(diverge_at(5), Offset(5));
-    let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("truncating committed records should panic");
+    assert_eq!(log_end_after_divergence(5), Offset(5));
+    let halted = std::panic::catch_unwind(|| log_end_after_divergence(4))
+        .expect_err("truncating committed records should panic");
     assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
 }
 

@@ -13,21 +13,21 @@ const MISSING_PASSWORD_MESSAGE: &str = "the store password is missing";
 struct JksReader<'a>(&'a [u8]);
 
 impl<'a> JksReader<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
+    fn read_bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
         let (head, rest) = self.0.split_at_checked(count).ok_or("unexpected end of file")?;
         self.0 = rest;
         Ok(head)
     }
 
     fn read_u32(&mut self) -> Result<usize, ConfigError> {
-        let bytes = self.bytes(4)?;
+        let bytes = self.read_bytes(4)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
     /// Reads a string with a two-byte length prefix.
     fn read_string(&mut self) -> Result<&'a [u8], ConfigError> {
-        let length = self.bytes(2)?;
-        self.bytes(usize::from(length[0]) << 8 | usize::from(length[1]))
+        let length = self.read_bytes(2)?;
+        self.read_bytes(usize::from(length[0]) << 8 | usize::from(length[1]))
     }
 
     fn read_certificate(&mut self, version: usize) -> Result<Vec<u8>, ConfigError> {
@@ -35,11 +35,11 @@ impl<'a> JksReader<'a> {
             let _kind = self.read_string()?;
         }
         let length = self.read_u32()?;
-        Ok(self.bytes(length)?.to_vec())
+        Ok(self.read_bytes(length)?.to_vec())
     }
 }
 
-pub(super) fn read(
+pub(super) fn read_store(
     bytes: &[u8],
     password: Option<&Secret>,
     key_password: Option<&Secret>,
@@ -55,11 +55,11 @@ pub(super) fn read(
     let mut store = KeyStore::default();
     for _ in 0..count {
         let kind = input.read_u32()?;
-        let (_alias, _date) = (input.read_string()?, input.bytes(8)?);
+        let (_alias, _date) = (input.read_string()?, input.read_bytes(8)?);
         match kind {
             1 => {
                 let length = input.read_u32()?;
-                let encrypted = input.bytes(length)?;
+                let encrypted = input.read_bytes(length)?;
                 let key = encrypted_key::decrypt_private_key(
                     encrypted,
                     key_password.or(password).ok_or(MISSING_PASSWORD_MESSAGE)?,

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use types::ConfigError;
 
-pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
+pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let text = std::str::from_utf8(bytes).map_err(|_| "the file is not PEM text")?;
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
     for section in PemSections(text) {

@@ -1,7 +1,7 @@
 //! PKCS #12 stores (RFC 7292), as keytool and openssl write them.
 
 use super::{KeyEntry, KeyStore, build_chain};
-use crate::encrypted_key::WRONG_PASSWORD;
+use crate::encrypted_key::WRONG_PASSWORD_MESSAGE;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
@@ -11,7 +11,7 @@ use pkcs12::pfx::Pfx;
 use types::ConfigError;
 
 /// Reads a store. Without `password` its integrity is not checked, as in Java.
-pub(super) fn read(
+pub(super) fn read_store(
     bytes: &[u8],
     password: Option<&Secret>,
     key_password: Option<&Secret>,
@@ -19,14 +19,14 @@ pub(super) fn read(
     let [store_password, key_password] =
         [password, key_password.or(password)].map(|one| one.map_or("", Secret::expose_secret));
     let archive = match Pkcs12Archive::from_pkcs12(bytes, store_password) {
-        Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD.into()),
+        Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD_MESSAGE.into()),
         Err(_) => read_archive(bytes, [store_password, key_password]),
         archive => archive,
     };
     let archive = archive.map_err(|error| match error {
         Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => "the store password is missing".to_owned(),
         Error::UnpadError | Error::Pkcs5Error(_) => {
-            format!("{WRONG_PASSWORD} for the private key: check ssl.key.password")
+            format!("{WRONG_PASSWORD_MESSAGE} for the private key: check ssl.key.password")
         }
         error => format!("the file is not a valid PKCS12 store: {error}"),
     })?;

@@ -3,7 +3,7 @@
 use super::{KeyStore, StoreKind};
 use crate::{Secret, subject};
 
-fn store(name: &str, password: &str) -> Result<KeyStore, String> {
+fn load_test_store(name: &str, password: &str) -> Result<KeyStore, String> {
     let path = format!("{}/testdata/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let bytes = std::fs::read(&path).expect("the store file should exist");
     let kind = if name.ends_with(".pem") { StoreKind::Pem } else { StoreKind::Java };
@@ -11,7 +11,7 @@ fn store(name: &str, password: &str) -> Result<KeyStore, String> {
     Ok(KeyStore::read(&bytes, kind, password.as_ref(), None)?)
 }
 
-fn names(certificates: &[Vec<u8>]) -> Vec<String> {
+fn subject_names(certificates: &[Vec<u8>]) -> Vec<String> {
     certificates
         .iter()
         .map(|certificate| subject(certificate).expect("the certificate should have a subject"))
@@ -20,10 +20,10 @@ fn names(certificates: &[Vec<u8>]) -> Vec<String> {
 
 #[test]
 fn all_store_formats_yield_the_same_key() {
-    let expected = store("node.pem", "secret").expect("the store should parse");
-    assert_eq!(names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
+    let expected = load_test_store("node.pem", "secret").expect("the store should parse");
+    assert_eq!(subject_names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node-3des.pem"] {
-        let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
+        let read = load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
         assert_eq!(read.keys.len(), 1, "{name}");
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
         // Compare only the last 64 bytes, because Java and openssl encode the same key with different attributes.
@@ -35,19 +35,25 @@ fn all_store_formats_yield_the_same_key() {
 #[test]
 fn trust_stores_contain_only_certificates() {
     for name in ["trust.p12", "trust.jks", "ca.pem"] {
-        let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
-        assert_eq!((read.keys.len(), names(&read.certificates)), (0, vec!["CN=Test CA".to_owned()]), "{name}");
+        let read = load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
+        assert_eq!((read.keys.len(), subject_names(&read.certificates)), (0, vec!["CN=Test CA".to_owned()]), "{name}");
     }
 }
 
 #[test]
 fn wrong_key_store_password_returns_an_error() {
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
-        let reason = store(name, "other!").expect_err("a wrong password should be rejected");
+        let reason = load_test_store(name, "other!").expect_err("a wrong password should be rejected");
         assert!(reason.contains("the password is wrong"), "{name}: {reason}");
     }
-    assert!(store("node.p12", "").expect_err("the store should require a password").contains("password is missing"));
-    assert!(store("node.pem", "").expect_err("the store should require a password").contains("ssl.key.password"));
+    assert!(
+        load_test_store("node.p12", "")
+            .expect_err("the store should require a password")
+            .contains("password is missing")
+    );
+    assert!(
+        load_test_store("node.pem", "").expect_err("the store should require a password").contains("ssl.key.password")
+    );
 }
 
 #[test]
@@ -64,14 +70,16 @@ fn malformed_store_is_reported() {
 #[test]
 fn pkcs12_store_loads_with_no_password_or_separate_key_password() {
     assert_eq!(
-        names(&store("trust-clear.p12", "").expect("the store should not require a password").certificates),
+        subject_names(
+            &load_test_store("trust-clear.p12", "").expect("the store should not require a password").certificates
+        ),
         ["CN=Test CA"]
     );
     let bytes = include_bytes!("../../testdata/stores/node-two-passwords.p12");
     let read =
         |key: &str| KeyStore::read(bytes, StoreKind::Java, Some(&Secret::new("secret")), Some(&Secret::new(key)));
     assert_eq!(
-        names(&read("other").expect("both passwords should be accepted").keys[0].chain),
+        subject_names(&read("other").expect("both passwords should be accepted").keys[0].chain),
         ["CN=node,O=Thalweg", "CN=Test CA"]
     );
     assert!(read("wrong").expect_err("a wrong key password should be rejected").contains("ssl.key.password"));

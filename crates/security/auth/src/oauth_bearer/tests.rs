@@ -29,7 +29,7 @@ impl TestIdentityProvider {
         KeySet::parse(set.to_string().as_bytes()).expect("the key set should parse")
     }
 
-    fn token(&self, header: &Value, claims: &Value) -> String {
+    fn sign_token(&self, header: &Value, claims: &Value) -> String {
         let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
         let signed = format!("{}.{}", encode(header), encode(claims));
         let signature = self.key.sign(&self.random, signed.as_bytes()).expect("signing should succeed");
@@ -58,7 +58,7 @@ fn claims() -> Value {
 #[test]
 fn valid_token_yields_its_principal() {
     let provider = TestIdentityProvider::new();
-    let checked = validator().check(&provider.token(&header(), &claims()), &provider.keys(), NOW_MS);
+    let checked = validator().validate_token(&provider.sign_token(&header(), &claims()), &provider.keys(), NOW_MS);
     assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), expires_at_ms: NOW_MS + 60_000 }));
 }
 
@@ -74,7 +74,7 @@ fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
     };
     let now = NOW_MS / 1000;
     let assert_rejected = |header: Value, claims: Value, reason: &str| {
-        let error = validator().check(&provider.token(&header, &claims), &provider.keys(), NOW_MS);
+        let error = validator().validate_token(&provider.sign_token(&header, &claims), &provider.keys(), NOW_MS);
         let error = error.expect_err("the token should be rejected");
         assert!(error.contains(reason), "{error}");
     };
@@ -90,12 +90,12 @@ fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
     assert_rejected(header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
     assert_rejected(header(), with(claims(), "aud", json!("web")), "unexpected audience");
     assert_rejected(header(), with(claims(), "sub", json!(" ")), "no subject");
-    let foreign_token = TestIdentityProvider::new().token(&header(), &claims());
-    assert!(validator().check(&foreign_token, &provider.keys(), NOW_MS).is_err());
-    let good = provider.token(&header(), &claims());
+    let foreign_token = TestIdentityProvider::new().sign_token(&header(), &claims());
+    assert!(validator().validate_token(&foreign_token, &provider.keys(), NOW_MS).is_err());
+    let good = provider.sign_token(&header(), &claims());
     let unsigned = &good[..=good.rfind('.').expect("the token should contain a period")];
     for invalid in ["", ".", "..", "a.b.c", unsigned] {
-        assert!(validator().check(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");
+        assert!(validator().validate_token(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");
     }
 }
 

@@ -1,9 +1,11 @@
-use super::{Authenticated, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep};
+use super::{
+    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep,
+};
 use crate::{BearerToken, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
 /// Test accounts: `alice` with password `right` for every mechanism, and her delegation token `id`.
-struct Users;
+struct TestCredentialStore;
 
 fn credential(hash: ScramHash) -> ScramCredential {
     ScramCredential::from_password(
@@ -14,11 +16,11 @@ fn credential(hash: ScramHash) -> ScramCredential {
     )
 }
 
-impl CredentialStore for Users {
+impl CredentialStore for TestCredentialStore {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         user == "alice" && *password == Secret::new("right")
     }
-    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         (user == "alice").then(|| credential(hash))
     }
     fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)> {
@@ -37,7 +39,7 @@ impl CredentialStore for Users {
 }
 
 /// Runs an exchange to completion.
-fn login(mechanism: Mechanism, credentials: &Credentials) -> Result<Authenticated, AuthenticationFailure> {
+fn login(mechanism: Mechanism, credentials: &Credentials) -> Result<AuthenticatedClient, AuthenticationFailure> {
     run_exchange(SaslServer::new(mechanism), mechanism, credentials)
 }
 
@@ -45,12 +47,12 @@ fn run_exchange(
     mut server: SaslServer,
     mechanism: Mechanism,
     credentials: &Credentials,
-) -> Result<Authenticated, AuthenticationFailure> {
+) -> Result<AuthenticatedClient, AuthenticationFailure> {
     let mut client =
         SaslClient::new(mechanism, credentials, "mine").expect("the credentials should match the mechanism");
     let mut message = client.first_message();
     loop {
-        match server.step(&message, &Users)? {
+        match server.step(&message, &TestCredentialStore)? {
             SaslStep::Continue(response) => {
                 let next = client.respond(&response).expect("the client should accept the server's message");
                 message = next.expect("the client should have another message to send");
@@ -63,7 +65,7 @@ fn run_exchange(
     }
 }
 
-fn password(user: &str, password: &str, is_token: bool) -> Credentials {
+fn password_credentials(user: &str, password: &str, is_token: bool) -> Credentials {
     Credentials::Password { user: user.to_owned(), password: Secret::new(password), is_token }
 }
 
@@ -73,14 +75,14 @@ const PASSWORD_MECHANISMS: [Mechanism; 3] =
 #[test]
 fn every_mechanism_authenticates_a_valid_user() {
     let alice = |credential_expiry_ms, via_delegation_token| {
-        Ok(Authenticated { user: "alice".to_owned(), credential_expiry_ms, via_delegation_token })
+        Ok(AuthenticatedClient { user: "alice".to_owned(), credential_expiry_ms, via_delegation_token })
     };
     for mechanism in PASSWORD_MECHANISMS {
-        assert_eq!(login(mechanism, &password("alice", "right", false)), alice(None, false), "{mechanism}");
+        assert_eq!(login(mechanism, &password_credentials("alice", "right", false)), alice(None, false), "{mechanism}");
     }
     let token = Credentials::Bearer(Secret::new("right"));
     assert_eq!(login(Mechanism::OauthBearer, &token), alice(Some(9), false));
-    let token = password("id", "right", true);
+    let token = password_credentials("id", "right", true);
     assert_eq!(login(Mechanism::Scram(ScramHash::Sha256), &token), alice(Some(7), true));
 }
 
@@ -89,15 +91,23 @@ fn every_mechanism_authenticates_a_valid_user() {
 fn scram_uses_username_sent_before_the_sasl_exchange() {
     let mechanism = Mechanism::Scram(ScramHash::Sha256);
     let login_as = |user: &str, known: &str| {
-        run_exchange(SaslServer::scram_for_user(ScramHash::Sha256, user), mechanism, &password("", known, false))
+        run_exchange(
+            SaslServer::scram_for_user(ScramHash::Sha256, user),
+            mechanism,
+            &password_credentials("", known, false),
+        )
     };
     assert_eq!(login_as("alice", "right").map(|authenticated| authenticated.user).as_deref(), Ok("alice"));
     assert_eq!(login_as("alice", "wrong"), login_as("carol", "right"));
     assert!(login_as("alice", "wrong").is_err());
-    let first = SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"y,,n=,r=mine", &Users);
+    let first = SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"y,,n=,r=mine", &TestCredentialStore);
     assert!(matches!(first, Ok(SaslStep::Continue(_))), "{first:?}");
     // Channel binding is not supported.
-    assert!(SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"p=tls-exporter,,n=,r=mine", &Users).is_err());
+    assert!(
+        SaslServer::scram_for_user(ScramHash::Sha256, "alice")
+            .step(b"p=tls-exporter,,n=,r=mine", &TestCredentialStore)
+            .is_err()
+    );
 }
 
 /// An attacker must not be able to learn whether a user exists (S26 in `docs/internals/attacks.md`).
@@ -105,15 +115,19 @@ fn scram_uses_username_sent_before_the_sasl_exchange() {
 #[test]
 fn unknown_user_and_wrong_password_are_indistinguishable() {
     for mechanism in PASSWORD_MECHANISMS {
-        let wrong_password =
-            login(mechanism, &password("alice", "wrong", false)).expect_err("a wrong password should be rejected");
-        assert_eq!(login(mechanism, &password("carol", "right", false)), Err(wrong_password), "{mechanism}");
+        let wrong_password = login(mechanism, &password_credentials("alice", "wrong", false))
+            .expect_err("a wrong password should be rejected");
+        assert_eq!(
+            login(mechanism, &password_credentials("carol", "right", false)),
+            Err(wrong_password),
+            "{mechanism}"
+        );
     }
-    let error = login(Mechanism::Plain, &password("carol", "x", false))
+    let error = login(Mechanism::Plain, &password_credentials("carol", "x", false))
         .expect_err("an unknown user should be rejected")
         .message;
     assert_eq!(error, "Authentication failed: Invalid username or password");
-    let error = login(Mechanism::Scram(ScramHash::Sha512), &password("carol", "x", false))
+    let error = login(Mechanism::Scram(ScramHash::Sha512), &password_credentials("carol", "x", false))
         .expect_err("an unknown user should be rejected")
         .message;
     let scram =
@@ -132,7 +146,7 @@ fn authorization_id_that_differs_from_authenticated_user_is_rejected() {
         (Mechanism::OauthBearer, b"n,a=admin,\x01auth=Bearer right\x01\x01"),
     ] {
         let failure = SaslServer::new(mechanism)
-            .step(message, &Users)
+            .step(message, &TestCredentialStore)
             .expect_err("a different authorization ID should be rejected");
         assert!(failure.message.contains("authorization id that is different"), "{failure:?}");
     }
@@ -152,9 +166,10 @@ fn invalid_bearer_token_fails_after_client_acknowledgment() {
 #[test]
 fn old_librdkafka_is_identified_in_the_failure_reason() {
     let mut server = SaslServer::new(Mechanism::Scram(ScramHash::Sha256));
-    assert!(matches!(server.step(b"n,,n=alice,r=mine", &Users), Ok(SaslStep::Continue(_))));
-    let failure =
-        server.step(b"c=biws,r=mineminetheirs,p=AAAA", &Users).expect_err("a mismatched nonce should be rejected");
+    assert!(matches!(server.step(b"n,,n=alice,r=mine", &TestCredentialStore), Ok(SaslStep::Continue(_))));
+    let failure = server
+        .step(b"c=biws,r=mineminetheirs,p=AAAA", &TestCredentialStore)
+        .expect_err("a mismatched nonce should be rejected");
     assert!(failure.detail.is_some_and(|reason| reason.contains("2.6.1")));
     assert!(failure.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
 }
@@ -167,7 +182,7 @@ fn malformed_sasl_messages_are_rejected_by_every_mechanism() {
     for mechanism in Mechanism::ALL {
         for invalid in [&b""[..], b"\0", b"\0\0\0\0", b"\xff\xfe", b"n,,n=,r=x", long.as_bytes()] {
             assert!(
-                SaslServer::new(mechanism).step(invalid, &Users).is_err(),
+                SaslServer::new(mechanism).step(invalid, &TestCredentialStore).is_err(),
                 "{mechanism} {:?}",
                 &invalid[..invalid.len().min(9)]
             );

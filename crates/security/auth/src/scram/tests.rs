@@ -1,4 +1,4 @@
-use super::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash, escape, unescape};
+use super::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash, escape_username, unescape_username};
 use crate::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,11 +13,11 @@ fn scram_messages_match_rfc_7677_example() {
     let first = ClientFirst::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("the client-first message should parse");
     let challenge = ScramChallenge::new(ScramHash::Sha256, credential, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
     let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-    assert_eq!(std::str::from_utf8(challenge.message()), Ok(expected));
+    assert_eq!(std::str::from_utf8(challenge.server_first_message()), Ok(expected));
 
     let mut client = Client::new(ScramHash::Sha256, "user", &Secret::new("pencil"), false, "rOprNGfwEbeRWgbNEkqO");
     let last = client
-        .respond(challenge.message())
+        .respond(challenge.server_first_message())
         .expect("the server-first message should be valid")
         .expect("the client should respond");
     let expected =
@@ -36,7 +36,7 @@ fn run_exchange(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
     assert_eq!((first.user.as_str(), first.is_token), ("a,b=c", false));
     let challenge = ScramChallenge::new(hash, credential, first, "theirs");
     let last = client
-        .respond(challenge.message())
+        .respond(challenge.server_first_message())
         .expect("the server-first message should be valid")
         .expect("the client should respond");
     challenge.verify_client_final(&last)
@@ -62,7 +62,7 @@ fn scram_proof_cannot_be_replayed_or_modified() {
     let challenge = |nonce: &str| ScramChallenge::new(ScramHash::Sha256, credential.clone(), first(), nonce);
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     let last = client
-        .respond(challenge("one").message())
+        .respond(challenge("one").server_first_message())
         .expect("the server-first message should be valid")
         .expect("the client should respond");
     assert!(challenge("one").verify_client_final(&last).is_some());
@@ -108,10 +108,10 @@ fn unknown_user_always_gets_the_same_fake_salt() {
 #[test]
 fn username_escaping_round_trips() {
     for name in ["alice", "a,b", "a=b", "=2C", "=3D,=", "é"] {
-        assert_eq!(unescape(&escape(name)).as_deref(), Some(name));
+        assert_eq!(unescape_username(&escape_username(name)).as_deref(), Some(name));
     }
     for invalid in ["a=b", "=", "=2", "a\0b"] {
-        assert_eq!(unescape(invalid), None, "{invalid:?}");
+        assert_eq!(unescape_username(invalid), None, "{invalid:?}");
     }
 }
 

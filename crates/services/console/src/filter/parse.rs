@@ -1,6 +1,6 @@
 //! Filter expression parser. `not` binds tighter than `and`, which binds tighter than `or`.
 
-use super::{CompareOp, Expression, Literal, Operand, Test};
+use super::{CompareOp, Expression, Literal, Operand, Predicate};
 use crate::json::PathStep;
 use regex::bytes::RegexBuilder;
 use std::fmt;
@@ -37,7 +37,7 @@ const SYMBOLS: [&str; 18] =
     ["==", "!=", "<>", "<=", ">=", "&&", "||", "=", "<", ">", "~", "!", "(", ")", "[", "]", ".", ","];
 
 pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
-    let (tokens, end) = (tokens(text)?, text.chars().count());
+    let (tokens, end) = (tokenize(text)?, text.chars().count());
     let mut parser = Parser { tokens, position: 0, end, depth: 0 };
     let expression = parser.parse_or()?;
     match parser.tokens.get(parser.position) {
@@ -47,7 +47,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
 }
 
 /// Splits the text into tokens, each with its starting character position.
-fn tokens(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
+fn tokenize(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let (mut at, mut tokens) = (0, Vec::new());
     while let Some(&first) = characters.get(at) {
@@ -153,23 +153,23 @@ impl Parser {
             }
             inner
         } else {
-            self.test()?
+            self.parse_condition()?
         };
         self.depth -= 1;
         Ok(one)
     }
 
-    fn test(&mut self) -> Result<Expression, SyntaxError> {
+    fn parse_condition(&mut self) -> Result<Expression, SyntaxError> {
         let operand = self.parse_operand()?;
         if self.consume_word("contains") {
             let text = self.parse_literal()?.unwrap_or_default();
-            return Ok(Expression::Test(operand, Test::contains(&text)));
+            return Ok(Expression::Test(operand, Predicate::contains(&text)));
         }
         if self.consume_word("matches") || self.consume_symbol("~") {
             let at = self.position;
             let pattern = self.parse_literal()?.unwrap_or_default();
             let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
-            return built.map(|pattern| Expression::Test(operand, Test::Matches(pattern))).map_err(|error| {
+            return built.map(|pattern| Expression::Test(operand, Predicate::Matches(pattern))).map_err(|error| {
                 self.position = at;
                 self.syntax_error(format!("invalid pattern: {error}"))
             });
@@ -188,9 +188,9 @@ impl Parser {
             return Err(self.syntax_error("expected one of = != < <= > >= contains matches"));
         };
         match (self.parse_literal()?, op) {
-            (Some(text), op) => Ok(Expression::Test(operand, Test::Compare(op, Literal::new(&text)))),
-            (None, CompareOp::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
-            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
+            (Some(text), op) => Ok(Expression::Test(operand, Predicate::Compare(op, Literal::new(&text)))),
+            (None, CompareOp::Equal) => Ok(Expression::Test(operand, Predicate::IsNull)),
+            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Predicate::IsNull)))),
             (None, _) => Err(self.syntax_error("null can only be compared with = or !=")),
         }
     }
@@ -220,9 +220,9 @@ impl Parser {
         };
         self.position += 1;
         let operand = match word.as_str() {
-            "value" => return Ok(Operand::Value(self.path()?)),
-            "key" => return Ok(Operand::Key(self.path()?)),
-            "header" | "headers" => match self.path()?.as_slice() {
+            "value" => return Ok(Operand::Value(self.parse_path()?)),
+            "key" => return Ok(Operand::Key(self.parse_path()?)),
+            "header" | "headers" => match self.parse_path()?.as_slice() {
                 [] => {
                     return Err(self.syntax_error("expected a header name, such as header.trace or header['trace-id']"));
                 }
@@ -244,7 +244,7 @@ impl Parser {
     }
 
     /// Parses path steps of the form `.name`, `['name']` and `[0]`.
-    fn path(&mut self) -> Result<Vec<PathStep>, SyntaxError> {
+    fn parse_path(&mut self) -> Result<Vec<PathStep>, SyntaxError> {
         let mut path = Vec::new();
         loop {
             let is_bracket = self.consume_symbol("[");

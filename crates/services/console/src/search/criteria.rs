@@ -10,7 +10,7 @@ use record::RecordView;
 use std::ops::Range;
 
 /// Default number of records per page.
-const LIMIT: usize = 50;
+const DEFAULT_PAGE_SIZE: usize = 50;
 const LIMIT_MAX: usize = 5_000;
 
 /// The criteria of a search.
@@ -29,7 +29,7 @@ pub(super) struct SearchCriteria {
 }
 
 impl SearchCriteria {
-    pub(super) fn read(query: &Query) -> Result<SearchCriteria, HttpError> {
+    pub(super) fn from_query(query: &Query) -> Result<SearchCriteria, HttpError> {
         let mut filters = Vec::new();
         filters.extend(query.get("key").map(Filter::with_key));
         filters.extend(query.get("text").map(Filter::containing));
@@ -40,11 +40,11 @@ impl SearchCriteria {
         Ok(SearchCriteria {
             filter: (!filters.is_empty()).then(|| Filter::all_of(filters)),
             key: query.get("key").map(str::to_owned),
-            partition: query.read("partition")?,
-            time_range: (query.read("from")?, query.read("to")?),
-            offset: query.read("offset")?,
+            partition: query.get_parsed("partition")?,
+            time_range: (query.get_parsed("from")?, query.get_parsed("to")?),
+            offset: query.get_parsed("offset")?,
             isolation,
-            limit: query.read("limit")?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX),
+            limit: query.get_parsed("limit")?.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, LIMIT_MAX),
             is_tailing: query.is_set("follow"),
         })
     }

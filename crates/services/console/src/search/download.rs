@@ -15,7 +15,7 @@ use std::rc::Rc;
 use tokio::time::{Duration, timeout};
 
 const CSV_CONTENT_TYPE: &str = "text/csv; charset=utf-8";
-const COLUMNS: &str = "partition,offset,timestamp,key,value,headers\r\n";
+const CSV_HEADER_ROW: &str = "partition,offset,timestamp,key,value,headers\r\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
@@ -25,8 +25,8 @@ enum Format {
 
 /// Starts a download. Without `limit`, it includes all matching records.
 pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic: &str, query: &Query) -> HandlerResult {
-    let criteria = SearchCriteria::read(query)?;
-    let remaining = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
+    let criteria = SearchCriteria::from_query(query)?;
+    let remaining_records = query.get_parsed::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
         Some("csv") => (Format::Csv, "csv", CSV_CONTENT_TYPE),
@@ -37,7 +37,7 @@ pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic:
     let (chunks, body) = Body::streamed();
     let (service, name) = (Rc::clone(service), topic.to_owned());
     tokio::task::spawn_local(async move {
-        let mut file = File { format, topic: &name, remaining, chunks: &chunks };
+        let mut file = DownloadWriter { format, topic: &name, remaining_records, chunks: &chunks };
         match file.write(&service, &ctx, &criteria, ranges).await {
             Ok(()) | Err(SearchAbort::Disconnected) => {}
             // The file is incomplete, so write the reason as its last line.
@@ -54,14 +54,14 @@ pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic:
     Ok(ResponseWithHeaders { response, headers: vec![("content-disposition", disposition)] })
 }
 
-struct File<'a> {
+struct DownloadWriter<'a> {
     format: Format,
     topic: &'a str,
-    remaining: u64,
+    remaining_records: u64,
     chunks: &'a BodySender,
 }
 
-impl File<'_> {
+impl DownloadWriter<'_> {
     async fn write(
         &mut self,
         service: &Service,
@@ -71,7 +71,7 @@ impl File<'_> {
     ) -> Result<(), SearchAbort> {
         let renderer = RecordRenderer { masks: service.settings.masks.for_topic(self.topic), reader: &service.reader };
         if self.format == Format::Csv {
-            self.chunks.send(COLUMNS.into()).await.map_err(|_| SearchAbort::Disconnected)?;
+            self.chunks.send(CSV_HEADER_ROW.into()).await.map_err(|_| SearchAbort::Disconnected)?;
         }
         for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
             let options = ConsumerOptions {
@@ -83,7 +83,7 @@ impl File<'_> {
             let mut consumer = Consumer::new(ctx.client.clone(), options);
             consumer.assign(self.topic, partition, Start::Offset(range.start)).await?;
             let mut next = range.start;
-            while next < range.end && self.remaining > 0 {
+            while next < range.end && self.remaining_records > 0 {
                 let still = |_| HttpError::new(503, "timed out waiting for records");
                 for records in timeout(STALL_TIMEOUT, consumer.poll()).await.map_err(still)?? {
                     next = next.max(records.next_offset());
@@ -107,11 +107,11 @@ impl File<'_> {
     ) -> Result<String, HttpError> {
         let mut text = String::new();
         records.for_each(&mut |record| {
-            if record.offset.0 >= end || self.remaining == 0 {
+            if record.offset.0 >= end || self.remaining_records == 0 {
                 return ControlFlow::Break(());
             }
             if criteria.matches(renderer, records.partition, record) {
-                self.remaining -= 1;
+                self.remaining_records -= 1;
                 text.push_str(&self.format_line(renderer, records.partition, record));
             }
             ControlFlow::Continue(())

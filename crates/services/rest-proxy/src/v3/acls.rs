@@ -11,14 +11,18 @@ const ACL_ATTRIBUTES: [&str; 7] =
     ["resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission"];
 
 impl V3Request<'_> {
-    pub(super) async fn acls(&self) -> HandlerResult {
+    pub(super) async fn route_acls(&self) -> HandlerResult {
         let admin = &self.proxy.admin;
         match self.method {
             "GET" => {
-                let acls = admin.acls(&filter(&self.parse_acl_query()?)?).await?;
+                let acls = admin.acls(&parse_acl_filter(&self.parse_acl_query()?)?).await?;
                 let query = if self.query.is_empty() { String::new() } else { format!("?{}", self.query) };
-                let path = self.path(&format!("/acls{query}"));
-                Ok(Reply::ok(self.list("KafkaAclList", &path, acls.iter().map(|acl| self.acl(acl)).collect())))
+                let path = self.cluster_path(&format!("/acls{query}"));
+                Ok(Reply::ok(self.list_json(
+                    "KafkaAclList",
+                    &path,
+                    acls.iter().map(|acl| self.acl_json(acl)).collect(),
+                )))
             }
             "POST" => {
                 admin.create_acls(&[self.new_acl()?]).await?;
@@ -29,8 +33,8 @@ impl V3Request<'_> {
                 if attributes.is_empty() {
                     return Err(ProxyError::new(400, "specify at least one attribute to select the ACLs to delete"));
                 }
-                let deleted = admin.delete_acls(&filter(&attributes)?).await?;
-                Ok(Reply::ok(json!({"data": deleted.iter().map(|acl| self.acl(acl)).collect::<Vec<_>>()})))
+                let deleted = admin.delete_acls(&parse_acl_filter(&attributes)?).await?;
+                Ok(Reply::ok(json!({"data": deleted.iter().map(|acl| self.acl_json(acl)).collect::<Vec<_>>()})))
             }
             _ => Err(ProxyError::method_not_allowed()),
         }
@@ -50,7 +54,7 @@ impl V3Request<'_> {
     }
 
     fn new_acl(&self) -> Result<Acl, ProxyError> {
-        let body = self.json(&ACL_ATTRIBUTES)?;
+        let body = self.parse_json_body(&ACL_ATTRIBUTES)?;
         let text = |name: &str| {
             let found = body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
             found.ok_or_else(|| ProxyError::new(400, format!("{name} is missing")))
@@ -66,19 +70,20 @@ impl V3Request<'_> {
         })
     }
 
-    fn acl(&self, acl: &Acl) -> Value {
+    fn acl_json(&self, acl: &Acl) -> Value {
         let Acl { resource_type, name, pattern, principal, host, operation, permission } = acl;
         let values =
             [resource_type.name(), &**name, pattern.name(), &**principal, &**host, operation.name(), permission.name()];
         let pairs = ACL_ATTRIBUTES.iter().zip(values).map(|(name, value)| format!("{name}={}", percent_encode(value)));
-        let address = format!("{}{}?{}", self.base, self.path("/acls"), pairs.collect::<Vec<_>>().join("&"));
-        let mut json = json!({"kind": "KafkaAcl", "metadata": {"self": address}, "cluster_id": self.proxy.cluster()});
+        let address = format!("{}{}?{}", self.base, self.cluster_path("/acls"), pairs.collect::<Vec<_>>().join("&"));
+        let mut json =
+            json!({"kind": "KafkaAcl", "metadata": {"self": address}, "cluster_id": self.proxy.cluster_id()});
         ACL_ATTRIBUTES.iter().zip(values).for_each(|(name, value)| json[*name] = json!(value));
         json
     }
 }
 
-fn filter(attributes: &[(&'static str, String)]) -> Result<Filter, ProxyError> {
+fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<Filter, ProxyError> {
     let mut filter = Filter::MATCH_ALL;
     for (name, value) in attributes {
         // `ANY` is Kafka's wildcard filter value.

@@ -22,7 +22,7 @@ impl Lag<'_> {
 }
 
 impl V3Request<'_> {
-    pub(super) async fn groups(&self, path: &[&str]) -> HandlerResult {
+    pub(super) async fn route_groups(&self, path: &[&str]) -> HandlerResult {
         if self.method != "GET" {
             return Err(ProxyError::method_not_allowed());
         }
@@ -30,48 +30,52 @@ impl V3Request<'_> {
         let [id, rest @ ..] = path else {
             let mut rendered = Vec::with_capacity(groups.len());
             for group in &groups {
-                rendered.push(self.group(group).await?);
+                rendered.push(self.group_json(group).await?);
             }
-            return Ok(Reply::ok(self.list("KafkaConsumerGroupList", &self.path("/consumer-groups"), rendered)));
+            return Ok(Reply::ok(self.list_json(
+                "KafkaConsumerGroupList",
+                &self.cluster_path("/consumer-groups"),
+                rendered,
+            )));
         };
         let group = groups.iter().find(|group| group.id == *id).ok_or_else(ProxyError::not_found)?;
         if rest.is_empty() {
-            return Ok(Reply::ok(self.group(group).await?));
+            return Ok(Reply::ok(self.group_json(group).await?));
         }
         let members = self.proxy.admin.describe_group(id, false).await?.members;
         let location = format!("/consumer-groups/{id}");
         Ok(Reply::ok(match rest {
             ["consumers"] => {
-                let consumers = members.iter().map(|member| self.consumer(id, member)).collect();
-                self.list("KafkaConsumerList", &self.path(&format!("{location}/consumers")), consumers)
+                let consumers = members.iter().map(|member| self.consumer_json(id, member)).collect();
+                self.list_json("KafkaConsumerList", &self.cluster_path(&format!("{location}/consumers")), consumers)
             }
             ["consumers", member, rest @ ..] => {
                 let member = members.iter().find(|known| known.id == *member).ok_or_else(ProxyError::not_found)?;
                 match rest {
-                    [] => self.consumer(id, member),
-                    ["assignments"] => self.assignments(id, member),
+                    [] => self.consumer_json(id, member),
+                    ["assignments"] => self.assignments_json(id, member),
                     _ => return Err(ProxyError::not_found()),
                 }
             }
             ["lags"] => {
                 let lags = self.lags(id, &members).await?;
-                let lags = lags.iter().map(|lag| self.lag(id, lag)).collect();
-                self.list("KafkaConsumerLagList", &self.path(&format!("{location}/lags")), lags)
+                let lags = lags.iter().map(|lag| self.lag_json(id, lag)).collect();
+                self.list_json("KafkaConsumerLagList", &self.cluster_path(&format!("{location}/lags")), lags)
             }
             ["lags", topic, "partitions", partition] => {
                 let lags = self.lags(id, &members).await?;
                 let is_match = |lag: &&Lag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
-                self.lag(id, lags.iter().find(is_match).ok_or_else(ProxyError::not_found)?)
+                self.lag_json(id, lags.iter().find(is_match).ok_or_else(ProxyError::not_found)?)
             }
-            ["lag-summary"] => self.summary(id, &self.lags(id, &members).await?)?,
+            ["lag-summary"] => self.lag_summary_json(id, &self.lags(id, &members).await?)?,
             _ => return Err(ProxyError::not_found()),
         }))
     }
 
-    async fn group(&self, group: &ListedGroup) -> Result<Value, ProxyError> {
+    async fn group_json(&self, group: &ListedGroup) -> Result<Value, ProxyError> {
         let path = format!("/consumer-groups/{}", group.id);
         let described = self.proxy.admin.describe_group(&group.id, false).await?;
-        Ok(self.resource("KafkaConsumerGroup", &path, &format!("/consumer-group={}", group.id), json!({
+        Ok(self.resource_json("KafkaConsumerGroup", &path, &format!("/consumer-group={}", group.id), json!({
             "consumer_group_id": group.id,
             "is_simple": group.protocol_type.is_empty(),
             "partition_assignor": described.assignor,
@@ -84,10 +88,10 @@ impl V3Request<'_> {
         })))
     }
 
-    fn consumer(&self, group: &str, member: &GroupMember) -> Value {
+    fn consumer_json(&self, group: &str, member: &GroupMember) -> Value {
         let path = format!("/consumer-groups/{group}/consumers/{}", member.id);
         let name = format!("/consumer-group={group}/consumer={}", member.id);
-        self.resource(
+        self.resource_json(
             "KafkaConsumer",
             &path,
             &name,
@@ -98,13 +102,13 @@ impl V3Request<'_> {
         )
     }
 
-    fn assignments(&self, group: &str, member: &GroupMember) -> Value {
+    fn assignments_json(&self, group: &str, member: &GroupMember) -> Value {
         let path = format!("/consumer-groups/{group}/consumers/{}/assignments", member.id);
         let one = |topic: &str, partition: i32| {
             let location = format!("{topic}/partitions/{partition}");
             let name =
                 format!("/consumer-group={group}/consumer={}/assignment={topic}/partition={partition}", member.id);
-            self.resource("KafkaConsumerAssignment", &format!("{path}/{location}"), &name, json!({
+            self.resource_json("KafkaConsumerAssignment", &format!("{path}/{location}"), &name, json!({
                 "consumer_group_id": group, "consumer_id": member.id, "topic_name": topic, "partition_id": partition,
                 "partition": self.related_link(&format!("/topics/{location}")),
                 "lag": self.related_link(&format!("/consumer-groups/{group}/lags/{location}")),
@@ -113,7 +117,7 @@ impl V3Request<'_> {
         let assigned = member.assignment.iter().flatten();
         let all = assigned.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
         let all = all.map(|(topic, number)| one(topic, number)).collect();
-        self.list("KafkaConsumerAssignmentList", &self.path(&path), all)
+        self.list_json("KafkaConsumerAssignmentList", &self.cluster_path(&path), all)
     }
 
     async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<Lag<'m>>, ProxyError> {
@@ -130,11 +134,11 @@ impl V3Request<'_> {
         Ok(lags)
     }
 
-    fn lag(&self, group: &str, lag: &Lag<'_>) -> Value {
+    fn lag_json(&self, group: &str, lag: &Lag<'_>) -> Value {
         let Lag { topic, partition, committed, end, member } = lag;
         let path = format!("/consumer-groups/{group}/lags/{topic}/partitions/{partition}");
         let name = format!("/consumer-group={group}/lag={topic}/partition={partition}");
-        self.resource(
+        self.resource_json(
             "KafkaConsumerLag",
             &path,
             &name,
@@ -149,13 +153,13 @@ impl V3Request<'_> {
     }
 
     /// Returns the maximum and total lag.
-    fn summary(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, ProxyError> {
+    fn lag_summary_json(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, ProxyError> {
         let most = lags.iter().max_by_key(|lag| lag.count()).ok_or_else(ProxyError::not_found)?;
         let member = most.member;
         let consumer =
             member.map(|member| self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id)));
         let path = format!("/consumer-groups/{group}/lag-summary");
-        Ok(self.resource(
+        Ok(self.resource_json(
             "KafkaConsumerGroupLagSummary",
             &path,
             &format!("/consumer-group={group}/lag-summary"),

@@ -18,16 +18,16 @@ impl V3Request<'_> {
         let mut moves = self.proxy.admin.reassignments().await?;
         moves.retain(is_match);
         if partition == WILDCARD {
-            let path = self.path(&format!("/topics/{topic}/partitions/-/reassignment"));
-            let moves = moves.iter().map(|found| self.reassignment(found)).collect();
-            return Ok(Reply::ok(self.list("KafkaReassignmentList", &path, moves)));
+            let path = self.cluster_path(&format!("/topics/{topic}/partitions/-/reassignment"));
+            let moves = moves.iter().map(|found| self.reassignment_json(found)).collect();
+            return Ok(Reply::ok(self.list_json("KafkaReassignmentList", &path, moves)));
         }
-        moves.first().map(|found| Reply::ok(self.reassignment(found))).ok_or_else(ProxyError::not_found)
+        moves.first().map(|found| Reply::ok(self.reassignment_json(found))).ok_or_else(ProxyError::not_found)
     }
 
-    fn reassignment(&self, found: &Reassignment) -> Value {
+    fn reassignment_json(&self, found: &Reassignment) -> Value {
         let path = format!("/topics/{}/partitions/{}", found.topic, found.partition);
-        self.resource(
+        self.resource_json(
             "KafkaReassignment",
             &format!("{path}/reassignment"),
             &format!("/topic={}/partition={}/reassignment", found.topic, found.partition),

@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 const MAX_DIFFERENCES: usize = 50;
 
 pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, labels: ReaderWriterLabels) -> Vec<Difference> {
-    let mut check = Check { reader, writer, labels, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
-    check.nodes(&reader.root, &writer.root, "/");
+    let mut check =
+        CompatibilityChecker { reader, writer, labels, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
+    check.check_nodes(&reader.root, &writer.root, "/");
     check.differences
 }
 
-struct Check<'a> {
+struct CompatibilityChecker<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     labels: ReaderWriterLabels,
@@ -27,18 +28,18 @@ struct Check<'a> {
     differences: Vec<Difference>,
 }
 
-impl Check<'_> {
-    fn nodes(&mut self, reader: &Node, writer: &Node, path: &str) {
+impl CompatibilityChecker<'_> {
+    fn check_nodes(&mut self, reader: &Node, writer: &Node, path: &str) {
         match (&reader.kind, &writer.kind) {
             (Kind::Union(_), Kind::Union(branches)) => {
                 for (index, branch) in branches.iter().enumerate() {
                     self.check_union_branch(reader, branch, &child_path(path, index));
                 }
             }
-            (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.nodes(reader, branch, path)),
+            (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.check_nodes(reader, branch, path)),
             (Kind::Union(_), _) => self.check_union_branch(reader, writer, path),
-            (Kind::Array(reader), Kind::Array(writer)) => self.nodes(reader, writer, &child_path(path, "items")),
-            (Kind::Map(reader), Kind::Map(writer)) => self.nodes(reader, writer, &child_path(path, "values")),
+            (Kind::Array(reader), Kind::Array(writer)) => self.check_nodes(reader, writer, &child_path(path, "items")),
+            (Kind::Map(reader), Kind::Map(writer)) => self.check_nodes(reader, writer, &child_path(path, "values")),
             (Kind::Named(reader), Kind::Named(writer)) => self.check_named(*reader, *writer, path),
             _ if can_read(&reader.kind, &writer.kind) => {}
             _ => self.report_type_mismatch(reader, writer, path),
@@ -50,7 +51,7 @@ impl Check<'_> {
         let Kind::Union(branches) = &union.kind else { return };
         let before = self.differences.len();
         for branch in branches {
-            self.nodes(branch, writer, path);
+            self.check_nodes(branch, writer, path);
             if self.differences.len() == before {
                 return;
             }
@@ -61,7 +62,7 @@ impl Check<'_> {
             self.labels.reader, self.labels.writer
         );
         let detail = format!("reader union lacking writer type: {}", type_label(self.writer, writer));
-        self.add("MISSING_UNION_BRANCH", path, description, detail);
+        self.add_difference("MISSING_UNION_BRANCH", path, description, detail);
     }
 
     fn check_named(&mut self, reader: usize, writer: usize, path: &str) {
@@ -74,7 +75,7 @@ impl Check<'_> {
         }
         if self.depth > MAX_DEPTH {
             let description = format!("The types at path '{path}' are nested more than {MAX_DEPTH} levels deep");
-            return self.add("NESTED_TOO_DEEP", path, description, format!("{MAX_DEPTH}"));
+            return self.add_difference("NESTED_TOO_DEEP", path, description, format!("{MAX_DEPTH}"));
         }
         self.cache.insert((reader, writer), Vec::new());
         let before = self.differences.len();
@@ -93,11 +94,16 @@ impl Check<'_> {
                 if !names_match(reader, &writer.name) =>
             {
                 let description = format!("The name of the schema has changed (path '{}')", child_path(path, "name"));
-                self.add("NAME_MISMATCH", path, description, format!("expected: {}", writer.name.full_name()));
+                self.add_difference(
+                    "NAME_MISMATCH",
+                    path,
+                    description,
+                    format!("expected: {}", writer.name.full_name()),
+                );
             }
             (Body::Record { fields: readers, .. }, Body::Record { fields: writers, .. }) => {
                 for (index, field) in readers.iter().enumerate() {
-                    self.field(field, writers, &child_path(&child_path(path, "fields"), index));
+                    self.check_field(field, writers, &child_path(&child_path(path, "fields"), index));
                 }
             }
             (Body::Enum { symbols, default }, Body::Enum { symbols: written, .. }) => {
@@ -108,7 +114,12 @@ impl Check<'_> {
                     let description = format!(
                         "The {new} schema is missing enum symbols '{missing:?}' at path '{path}' in the {old} schema"
                     );
-                    self.add("MISSING_ENUM_SYMBOLS", &path, description, format!("[{}]", missing.join(", ")));
+                    self.add_difference(
+                        "MISSING_ENUM_SYMBOLS",
+                        &path,
+                        description,
+                        format!("[{}]", missing.join(", ")),
+                    );
                 }
             }
             (Body::Fixed { size }, Body::Fixed { size: written }) if size != written => {
@@ -116,31 +127,36 @@ impl Check<'_> {
                 let description = format!(
                     "The size of FIXED type field at path '{path}' in the {new} schema does not match with the {old} schema"
                 );
-                self.add("FIXED_SIZE_MISMATCH", &path, description, format!("expected: {written}, found: {size}"));
+                self.add_difference(
+                    "FIXED_SIZE_MISMATCH",
+                    &path,
+                    description,
+                    format!("expected: {written}, found: {size}"),
+                );
             }
             (Body::Fixed { .. }, Body::Fixed { .. }) => {}
             _ => self.report_kind_mismatch(kind_name(reader), kind_name(writer), path),
         }
     }
 
-    fn field(&mut self, field: &Field, writers: &[Field], path: &str) {
+    fn check_field(&mut self, field: &Field, writers: &[Field], path: &str) {
         let is_match = |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
         let mut written = writers.iter().filter(is_match);
         match (written.next(), written.next()) {
-            (Some(writer), None) => self.nodes(&field.node, &writer.node, &child_path(path, "type")),
+            (Some(writer), None) => self.check_nodes(&field.node, &writer.node, &child_path(path, "type")),
             (Some(_), Some(_)) => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
                     field.name, self.labels.reader, self.labels.writer
                 );
-                self.add("READER_FIELD_AMBIGUOUS", path, description, field.name.clone());
+                self.add_difference("READER_FIELD_AMBIGUOUS", path, description, field.name.clone());
             }
             (None, _) if field.default.is_none() => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema has no default value and is missing in the {} schema",
                     field.name, self.labels.reader, self.labels.writer
                 );
-                self.add("READER_FIELD_MISSING_DEFAULT_VALUE", path, description, field.name.clone());
+                self.add_difference("READER_FIELD_MISSING_DEFAULT_VALUE", path, description, field.name.clone());
             }
             (None, _) => {}
         }
@@ -155,10 +171,10 @@ impl Check<'_> {
         let description =
             format!("The type (path '{path}') of a field in the {new} schema does not match with the {old} schema");
         let detail = format!("reader type: {reader} not compatible with writer type: {writer}");
-        self.add("TYPE_MISMATCH", path, description, detail);
+        self.add_difference("TYPE_MISMATCH", path, description, detail);
     }
 
-    fn add(&mut self, reason: &'static str, path: &str, description: String, detail: String) {
+    fn add_difference(&mut self, reason: &'static str, path: &str, description: String, detail: String) {
         self.differences.push(Difference { reason, path: path.to_owned(), description, detail: Some(detail) });
     }
 }

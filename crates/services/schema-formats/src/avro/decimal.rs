@@ -1,6 +1,6 @@
 //! Avro decimals: a big-endian two's-complement integer whose last `scale` digits are the fraction.
 
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 
 /// Maximum encoded size of a decimal in bytes, enough for 308 digits. Longer decimals do not occur in practice and are
 /// slow to format.
@@ -39,11 +39,13 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
 /// # Errors
 /// Returns an error if the text is not a number, or has more than `scale` fractional digits or more than `precision`
 /// digits in total.
-pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, Invalid> {
+pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, ValidationError> {
     let digits = scaled_digits(text, scale)?;
     if digits.len() > precision.min(MAX_DIGITS) {
         let max_integer_digits = precision.min(MAX_DIGITS).saturating_sub(scale);
-        return Err(Invalid(format!("{text} has more than {max_integer_digits} digits before the decimal point")));
+        return Err(ValidationError(format!(
+            "{text} has more than {max_integer_digits} digits before the decimal point"
+        )));
     }
     let mut bytes = vec![0; digits.len() / 2 + 1];
     for digit in digits {
@@ -61,8 +63,8 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
 }
 
 /// Returns the digits of the number multiplied by ten to the power of `scale`, without leading zeros.
-fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
-    let no_number = || Invalid(format!("\"{text}\" is not a number"));
+fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, ValidationError> {
+    let no_number = || ValidationError(format!("\"{text}\" is not a number"));
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let exponent: i16 = exponent.parse().map_err(|_| no_number())?;
@@ -76,7 +78,7 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     for _ in missing..0 {
         // When reducing the scale, only trailing zeros may be dropped. Dropping any other digit would change the value.
         if !matches!(digits.pop(), None | Some(b'0')) {
-            return Err(Invalid(format!("{text} has more than {scale} digits after the decimal point")));
+            return Err(ValidationError(format!("{text} has more than {scale} digits after the decimal point")));
         }
     }
     let leading = digits.iter().take_while(|digit| **digit == b'0').count();

@@ -4,23 +4,25 @@
 //! bounded.
 
 use super::{Body, Kind, MAX_DEPTH, Node, Schema, Value};
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 
 /// A decoder reads at most one value per input byte, plus this many. Without the limit, a tiny input could declare any
 /// number of items that take zero bytes, such as nulls.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
-pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {
+pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationError> {
     decode_node(schema, &schema.root, bytes)
 }
 
 /// Decodes a value of a type within the schema.
-pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, Invalid> {
+pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, ValidationError> {
     let mut decoder = Decoder { schema, remaining: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
-    let value = decoder.value(node, 0)?;
+    let value = decoder.read_value(node, 0)?;
     match decoder.remaining.len() {
         0 => Ok(value),
-        left => Err(Invalid(format!("{left} bytes remain after the value: it was written with a different schema"))),
+        left => {
+            Err(ValidationError(format!("{left} bytes remain after the value: it was written with a different schema")))
+        }
     }
 }
 
@@ -31,29 +33,31 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn value(&mut self, node: &Node, depth: usize) -> Result<Value, Invalid> {
+    fn read_value(&mut self, node: &Node, depth: usize) -> Result<Value, ValidationError> {
         if depth > MAX_DEPTH {
-            return Err(Invalid(format!("values are nested more than {MAX_DEPTH} levels deep")));
+            return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
-        self.values_left =
-            self.values_left.checked_sub(1).ok_or_else(|| Invalid("the data has too many empty values".to_owned()))?;
+        self.values_left = self
+            .values_left
+            .checked_sub(1)
+            .ok_or_else(|| ValidationError("the data has too many empty values".to_owned()))?;
         Ok(match &node.kind {
             Kind::Null => Value::Null,
             Kind::Boolean => match self.take(1)?[0] {
                 0 => Value::Boolean(false),
                 1 => Value::Boolean(true),
-                other => return Err(Invalid(format!("{other} is not a valid boolean"))),
+                other => return Err(ValidationError(format!("{other} is not a valid boolean"))),
             },
-            Kind::Int => Value::Int(self.int()?),
+            Kind::Int => Value::Int(self.read_int()?),
             Kind::Long => Value::Long(self.read_long()?),
-            Kind::Float => Value::Float(f32::from_le_bytes(self.array()?)),
-            Kind::Double => Value::Double(f64::from_le_bytes(self.array()?)),
-            Kind::Bytes => Value::Bytes(self.bytes()?.to_vec()),
-            Kind::String => Value::String(self.string()?),
+            Kind::Float => Value::Float(f32::from_le_bytes(self.read_byte_array()?)),
+            Kind::Double => Value::Double(f64::from_le_bytes(self.read_byte_array()?)),
+            Kind::Bytes => Value::Bytes(self.read_bytes()?.to_vec()),
+            Kind::String => Value::String(self.read_string()?),
             Kind::Array(items) => {
                 let mut values = Vec::new();
                 self.read_blocks(|decoder| {
-                    values.push(decoder.value(items, depth + 1)?);
+                    values.push(decoder.read_value(items, depth + 1)?);
                     Ok(())
                 })?;
                 Value::Array(values)
@@ -61,28 +65,28 @@ impl<'a> Decoder<'a> {
             Kind::Map(inner) => {
                 let mut values = Vec::new();
                 self.read_blocks(|decoder| {
-                    values.push((decoder.string()?, decoder.value(inner, depth + 1)?));
+                    values.push((decoder.read_string()?, decoder.read_value(inner, depth + 1)?));
                     Ok(())
                 })?;
                 Value::Map(values)
             }
             Kind::Union(branches) => {
-                let index = self.index("branch", branches.len())?;
-                Value::Union(index, Box::new(self.value(&branches[index], depth + 1)?))
+                let index = self.read_index("branch", branches.len())?;
+                Value::Union(index, Box::new(self.read_value(&branches[index], depth + 1)?))
             }
             Kind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
     }
 
-    fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, Invalid> {
+    fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, ValidationError> {
         let schema = self.schema;
         match &schema.names[name_index].body {
             Body::Record { fields, .. } => {
-                let fields = fields.iter().map(|field| self.value(&field.node, depth + 1));
+                let fields = fields.iter().map(|field| self.read_value(&field.node, depth + 1));
                 Ok(Value::Record(fields.collect::<Result<_, _>>()?))
             }
             Body::Enum { symbols, .. } => {
-                let index = self.index("symbol", symbols.len())?;
+                let index = self.read_index("symbol", symbols.len())?;
                 Ok(Value::Enum(symbols[index].clone()))
             }
             Body::Fixed { size } => Ok(Value::Bytes(self.take(*size)?.to_vec())),
@@ -90,7 +94,10 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads items in blocks, each prefixed with its count. A negative count is followed by the block's size in bytes.
-    fn read_blocks(&mut self, mut item: impl FnMut(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
+    fn read_blocks(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> Result<(), ValidationError>,
+    ) -> Result<(), ValidationError> {
         loop {
             let count = self.read_long()?;
             if count == 0 {
@@ -105,42 +112,42 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn index(&mut self, label: &str, count: usize) -> Result<usize, Invalid> {
+    fn read_index(&mut self, label: &str, count: usize) -> Result<usize, ValidationError> {
         let index = self.read_long()?;
         let found = usize::try_from(index).ok().filter(|index| *index < count);
-        found.ok_or_else(|| Invalid(format!("{label} index {index} is out of range: there are only {count}")))
+        found.ok_or_else(|| ValidationError(format!("{label} index {index} is out of range: there are only {count}")))
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Invalid> {
+    fn read_bytes(&mut self) -> Result<&'a [u8], ValidationError> {
         let len = self.read_long()?;
-        self.take(usize::try_from(len).map_err(|_| Invalid(format!("invalid length {len}")))?)
+        self.take(usize::try_from(len).map_err(|_| ValidationError(format!("invalid length {len}")))?)
     }
 
-    fn string(&mut self) -> Result<String, Invalid> {
-        let bytes = self.bytes()?;
+    fn read_string(&mut self) -> Result<String, ValidationError> {
+        let bytes = self.read_bytes()?;
         std::str::from_utf8(bytes)
             .map(str::to_owned)
-            .map_err(|error| Invalid(format!("a string is not valid UTF-8: {error}")))
+            .map_err(|error| ValidationError(format!("a string is not valid UTF-8: {error}")))
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], Invalid> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], ValidationError> {
         let (head, rest) = self.remaining.split_at_checked(len).ok_or_else(|| {
-            Invalid(format!("unexpected end of data: needed {len} bytes, but {} remain", self.remaining.len()))
+            ValidationError(format!("unexpected end of data: needed {len} bytes, but {} remain", self.remaining.len()))
         })?;
         self.remaining = rest;
         Ok(head)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
+    fn read_byte_array<const N: usize>(&mut self) -> Result<[u8; N], ValidationError> {
         Ok(self.take(N)?.try_into().expect("the slice should have the requested length"))
     }
 
-    fn int(&mut self) -> Result<i32, Invalid> {
+    fn read_int(&mut self) -> Result<i32, ValidationError> {
         let value = self.read_long()?;
-        i32::try_from(value).map_err(|_| Invalid(format!("{value} is out of range for an int")))
+        i32::try_from(value).map_err(|_| ValidationError(format!("{value} is out of range for an int")))
     }
 
-    fn read_long(&mut self) -> Result<i64, Invalid> {
+    fn read_long(&mut self) -> Result<i64, ValidationError> {
         let mut value: u64 = 0;
         for shift in (0..70).step_by(7) {
             let byte = self.take(1)?[0];
@@ -153,6 +160,6 @@ impl<'a> Decoder<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(Invalid("a number has more than 64 bits".to_owned()))
+        Err(ValidationError("a number has more than 64 bits".to_owned()))
     }
 }

@@ -3,23 +3,23 @@
 
 use super::logical_type::LogicalType;
 use super::{Body, JsonForm, Kind, MAX_DEPTH, Node, Schema};
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 use serde_json::Value as Json;
 
 /// Maximum number of values that the encoder tries to encode for one input. Without a limit, recursive defaults or
 /// unions of similar types could make encoding run indefinitely.
 const VALUES_MAX: usize = 10_000_000;
 
-pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
+pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
     let mut encoder = Encoder { schema, form, values_left: VALUES_MAX, out: Vec::new() };
-    encoder.value(&schema.root, json, 0)?;
+    encoder.write_value(&schema.root, json, 0)?;
     Ok(encoder.out)
 }
 
 /// Encodes a field's default, which the schema gives as JSON.
-pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Result<Vec<u8>, Invalid> {
+pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Result<Vec<u8>, ValidationError> {
     let mut encoder = Encoder { schema, form: JsonForm::Avro, values_left: VALUES_MAX, out: Vec::new() };
-    encoder.value(node, json, 0)?;
+    encoder.write_value(node, json, 0)?;
     Ok(encoder.out)
 }
 
@@ -31,20 +31,20 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, node: &Node, json: &Json, depth: usize) -> Result<(), Invalid> {
+    fn write_value(&mut self, node: &Node, json: &Json, depth: usize) -> Result<(), ValidationError> {
         if depth > MAX_DEPTH {
-            return Err(Invalid(format!("values are nested more than {MAX_DEPTH} levels deep")));
+            return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
         self.values_left = self
             .values_left
             .checked_sub(1)
-            .ok_or_else(|| Invalid(format!("the data has more than {VALUES_MAX} values")))?;
+            .ok_or_else(|| ValidationError(format!("the data has more than {VALUES_MAX} values")))?;
         let carried = match self.form.is_human_readable() {
             true => LogicalType::from_node(self.schema, node).parse_human_readable(json)?,
             false => None,
         };
         let json = carried.as_ref().unwrap_or(json);
-        let mismatch = || Invalid(format!("expected {}, found {}", node.name(self.schema), abbreviate(json)));
+        let mismatch = || ValidationError(format!("expected {}, found {}", node.name(self.schema), abbreviate(json)));
         match (&node.kind, json) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
@@ -64,21 +64,21 @@ impl Encoder<'_> {
                 let value = json_to_float(json).ok_or_else(mismatch)?;
                 self.out.extend(value.to_le_bytes());
             }
-            (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
+            (Kind::String, Json::String(text)) => self.write_bytes(text.as_bytes()),
             (Kind::Bytes, Json::String(text)) => {
-                let bytes = bytes(text).ok_or_else(mismatch)?;
-                self.bytes(&bytes);
+                let bytes = bytes_from_json_string(text).ok_or_else(mismatch)?;
+                self.write_bytes(&bytes);
             }
             (Kind::Array(inner), Json::Array(items)) => {
-                self.block(items.len(), |encoder| {
-                    items.iter().try_for_each(|item| encoder.value(inner, item, depth + 1))
+                self.write_block(items.len(), |encoder| {
+                    items.iter().try_for_each(|item| encoder.write_value(inner, item, depth + 1))
                 })?;
             }
             (Kind::Map(inner), Json::Object(entries)) => {
-                self.block(entries.len(), |encoder| {
+                self.write_block(entries.len(), |encoder| {
                     entries.iter().try_for_each(|(key, value)| {
-                        encoder.bytes(key.as_bytes());
-                        encoder.value(inner, value, depth + 1)
+                        encoder.write_bytes(key.as_bytes());
+                        encoder.write_value(inner, value, depth + 1)
                     })
                 })?;
             }
@@ -94,35 +94,39 @@ impl Encoder<'_> {
         name_index: usize,
         json: &Json,
         depth: usize,
-        mismatch: impl Fn() -> Invalid,
-    ) -> Result<(), Invalid> {
+        mismatch: impl Fn() -> ValidationError,
+    ) -> Result<(), ValidationError> {
         let schema = self.schema;
         match (&schema.names[name_index].body, json) {
             (Body::Record { fields, .. }, Json::Object(object)) => {
                 if let Some(unknown) = object.keys().find(|key| !fields.iter().any(|field| field.name == **key)) {
                     let name = schema.names[name_index].name.full_name();
-                    return Err(Invalid(format!("record {name} has no field \"{unknown}\"")));
+                    return Err(ValidationError(format!("record {name} has no field \"{unknown}\"")));
                 }
                 for field in fields {
                     // A default comes from the schema, so it is in Avro's own JSON form.
                     let default = || field.default.as_ref().map(|default| (default, JsonForm::Avro));
                     let value = object.get(&field.name).map(|value| (value, self.form)).or_else(default);
-                    let (value, form) = value.ok_or_else(|| Invalid(format!("field \"{}\" is missing", field.name)))?;
+                    let (value, form) =
+                        value.ok_or_else(|| ValidationError(format!("field \"{}\" is missing", field.name)))?;
                     let outer = std::mem::replace(&mut self.form, form);
-                    let written = self.value(&field.node, value, depth + 1);
+                    let written = self.write_value(&field.node, value, depth + 1);
                     self.form = outer;
-                    written.map_err(|Invalid(reason)| Invalid(format!("field \"{}\": {reason}", field.name)))?;
+                    written.map_err(|ValidationError(reason)| {
+                        ValidationError(format!("field \"{}\": {reason}", field.name))
+                    })?;
                 }
                 Ok(())
             }
             (Body::Enum { symbols, .. }, Json::String(symbol)) => {
                 let index = symbols.iter().position(|known| known == symbol);
-                let index = index.ok_or_else(|| Invalid(format!("{json} is not one of {}", symbols.join(", "))))?;
+                let index =
+                    index.ok_or_else(|| ValidationError(format!("{json} is not one of {}", symbols.join(", "))))?;
                 self.write_long(index as i64);
                 Ok(())
             }
             (Body::Fixed { size }, Json::String(text)) => {
-                let bytes = bytes(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?;
+                let bytes = bytes_from_json_string(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?;
                 self.out.extend(bytes);
                 Ok(())
             }
@@ -130,14 +134,14 @@ impl Encoder<'_> {
         }
     }
 
-    fn write_union(&mut self, branches: &[Node], json: &Json, depth: usize) -> Result<(), Invalid> {
+    fn write_union(&mut self, branches: &[Node], json: &Json, depth: usize) -> Result<(), ValidationError> {
         let start = self.out.len();
         let tagged = json.as_object().filter(|object| object.len() == 1).and_then(|object| object.iter().next());
         if let Some((tag, inner)) = tagged
             && let Some(index) = branches.iter().position(|branch| branch.name(self.schema) == *tag)
         {
             self.write_long(index as i64);
-            if self.value(&branches[index], inner, depth + 1).is_ok() {
+            if self.write_value(&branches[index], inner, depth + 1).is_ok() {
                 return Ok(());
             }
             // The object is not a valid tagged union value, but it may be a map or record whose only key happens to
@@ -147,19 +151,23 @@ impl Encoder<'_> {
         let mut reasons = Vec::new();
         for (index, branch) in branches.iter().enumerate() {
             self.write_long(index as i64);
-            match self.value(branch, json, depth + 1) {
+            match self.write_value(branch, json, depth + 1) {
                 Ok(()) => return Ok(()),
-                Err(Invalid(reason)) => reasons.push(reason),
+                Err(ValidationError(reason)) => reasons.push(reason),
             }
             self.out.truncate(start);
         }
-        Err(Invalid(match reasons.len() {
+        Err(ValidationError(match reasons.len() {
             1..=3 => reasons.join("; "),
             _ => format!("{} matches none of the union's {} types", abbreviate(json), branches.len()),
         }))
     }
 
-    fn block(&mut self, count: usize, items: impl FnOnce(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
+    fn write_block(
+        &mut self,
+        count: usize,
+        items: impl FnOnce(&mut Self) -> Result<(), ValidationError>,
+    ) -> Result<(), ValidationError> {
         if count > 0 {
             self.write_long(count as i64);
             items(self)?;
@@ -168,7 +176,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn bytes(&mut self, bytes: &[u8]) {
+    fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_long(bytes.len() as i64);
         self.out.extend(bytes);
     }
@@ -202,7 +210,7 @@ fn json_to_float(json: &Json) -> Option<f64> {
 }
 
 /// Decodes bytes from Avro's JSON encoding: one character per byte, from U+0000 to U+00FF.
-fn bytes(text: &str) -> Option<Vec<u8>> {
+fn bytes_from_json_string(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
 }
 

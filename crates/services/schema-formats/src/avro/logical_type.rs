@@ -2,7 +2,7 @@
 //! bytes, for example with which time unit or decimal scale.
 
 use super::{Body, Kind, Node, Schema, Value, decimal};
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
@@ -77,7 +77,7 @@ impl LogicalType {
 
     /// Converts a time or decimal value to the unit or scale of `to`. Returns the value unchanged if either side has no
     /// logical type.
-    pub(super) fn convert(self, value: Value, to: LogicalType) -> Result<Value, Invalid> {
+    pub(super) fn convert(self, value: Value, to: LogicalType) -> Result<Value, ValidationError> {
         match (self, to, value) {
             (from, to, value) if from == to => Ok(value),
             (
@@ -98,22 +98,23 @@ impl LogicalType {
                 Ok(value)
             }
             (LogicalType::Decimal { scale, .. }, to @ LogicalType::Decimal { .. }, Value::Bytes(bytes)) => {
-                let wide = || Invalid("a decimal has too many digits to be rescaled".to_owned());
-                to.decimal(&decimal::to_text(&bytes, scale).ok_or_else(wide)?).map(Value::Bytes)
+                let wide = || ValidationError("a decimal has too many digits to be rescaled".to_owned());
+                to.encode_decimal(&decimal::to_text(&bytes, scale).ok_or_else(wide)?).map(Value::Bytes)
             }
             (LogicalType::Plain | LogicalType::Uuid, _, value) | (_, LogicalType::Plain | LogicalType::Uuid, value) => {
                 Ok(value)
             }
-            (from, to, _) => Err(Invalid(format!("{from:?} cannot be read as {to:?}"))),
+            (from, to, _) => Err(ValidationError(format!("{from:?} cannot be read as {to:?}"))),
         }
     }
 
     /// Encodes a decimal of this type.
-    fn decimal(self, text: &str) -> Result<Vec<u8>, Invalid> {
+    fn encode_decimal(self, text: &str) -> Result<Vec<u8>, ValidationError> {
         let LogicalType::Decimal { scale, precision, size } = self else { unreachable!("only called for decimals") };
         let bytes = decimal::from_text(text, scale, precision)?;
         let Some(size) = size else { return Ok(bytes) };
-        decimal::sign_extend(&bytes, size).ok_or_else(|| Invalid(format!("{text} does not fit into {size} bytes")))
+        decimal::sign_extend(&bytes, size)
+            .ok_or_else(|| ValidationError(format!("{text} does not fit into {size} bytes")))
     }
 
     /// Formats the value in human-readable form. Returns `None` if it has none, as for a date after the year 9999.
@@ -149,18 +150,20 @@ impl LogicalType {
 
     /// Converts a human-readable value to Avro's JSON form: a number or a string of bytes. Returns `None` if no
     /// conversion is needed. A time is truncated to the type's unit, as in every Avro library.
-    pub(super) fn parse_human_readable(self, json: &Json) -> Result<Option<Json>, Invalid> {
+    pub(super) fn parse_human_readable(self, json: &Json) -> Result<Option<Json>, ValidationError> {
         let bytes_to_json = |bytes: Vec<u8>| Json::String(bytes.into_iter().map(char::from).collect());
-        let no = |expected: &str| Invalid(format!("{json} is not a valid {expected}"));
+        let no = |expected: &str| ValidationError(format!("{json} is not a valid {expected}"));
         Ok(Some(match (self, json) {
-            (LogicalType::Decimal { .. }, Json::String(text)) => bytes_to_json(self.decimal(text)?),
+            (LogicalType::Decimal { .. }, Json::String(text)) => bytes_to_json(self.encode_decimal(text)?),
             (LogicalType::Decimal { .. }, Json::Number(number)) => {
                 let text = number.to_string();
                 let digits = text.chars().filter(char::is_ascii_digit).count();
                 if number.is_f64() && digits > MAX_EXACT_DIGITS {
-                    return Err(Invalid(format!("{text} may have lost precision: write the number as a text string")));
+                    return Err(ValidationError(format!(
+                        "{text} may have lost precision: write the number as a text string"
+                    )));
                 }
-                bytes_to_json(self.decimal(&text)?)
+                bytes_to_json(self.encode_decimal(&text)?)
             }
             (LogicalType::Uuid, Json::String(text)) if text.chars().count() != 16 => {
                 let digits: String = text.chars().filter(|c| *c != '-').collect();
@@ -210,7 +213,7 @@ fn parse_instant(text: &str) -> Option<i128> {
     Some(epoch_nanos(pieces.date().to_datetime(pieces.time()?)) - i128::from(offset.seconds()) * NANOS_PER_SECOND)
 }
 
-fn rescale(value: Value, by: i128, per: i128) -> Result<Value, Invalid> {
+fn rescale(value: Value, by: i128, per: i128) -> Result<Value, ValidationError> {
     let number = match value {
         Value::Int(value) => i128::from(value),
         Value::Long(value) => i128::from(value),
@@ -220,5 +223,5 @@ fn rescale(value: Value, by: i128, per: i128) -> Result<Value, Invalid> {
     let exact = (product % per == 0).then(|| i64::try_from(product / per).ok()).flatten();
     exact
         .map(Value::Long)
-        .ok_or_else(|| Invalid(format!("time value {number} cannot be represented in the reader's unit")))
+        .ok_or_else(|| ValidationError(format!("time value {number} cannot be represented in the reader's unit")))
 }

@@ -1,7 +1,7 @@
 //! Parses Avro schema text. The JSON parser bounds the nesting depth.
 
 use super::{Body, Field, Kind, Name, NamedType, Node, Schema};
-use crate::parsing::{Import, Invalid};
+use crate::parsing::{Import, ValidationError};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ const RESERVED_FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order",
 
 type Object = Map<String, Json>;
 
-pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
+pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, ValidationError> {
     let mut parser = Parser::default();
     for import in imports {
-        let json = json(&import.text)?;
+        let json = parse_json(&import.text)?;
         parser
-            .node(&json, None)
-            .map_err(|Invalid(reason)| Invalid(format!("in reference {}: {reason}", import.name)))?;
+            .parse_node(&json, None)
+            .map_err(|ValidationError(reason)| ValidationError(format!("in reference {}: {reason}", import.name)))?;
     }
     let imported_count = parser.names.len();
-    let root = parser.node(&json(text)?, None)?;
+    let root = parser.parse_node(&parse_json(text)?, None)?;
     let names = parser
         .names
         .into_iter()
@@ -30,8 +30,8 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
     Ok(Schema { names, imported_count, root })
 }
 
-fn json(text: &str) -> Result<Json, Invalid> {
-    serde_json::from_str(text).map_err(|error| Invalid(format!("the schema is not valid JSON: {error}")))
+fn parse_json(text: &str) -> Result<Json, ValidationError> {
+    serde_json::from_str(text).map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))
 }
 
 #[derive(Default)]
@@ -43,87 +43,93 @@ struct Parser {
 }
 
 impl Parser {
-    fn node(&mut self, json: &Json, space: Option<&str>) -> Result<Node, Invalid> {
+    fn parse_node(&mut self, json: &Json, space: Option<&str>) -> Result<Node, ValidationError> {
         match json {
             Json::String(name) => self.resolve_name(name, space),
             Json::Array(branches) => self.parse_union(branches, space),
-            Json::Object(object) => self.object(object, space),
-            _ => Err(Invalid(format!("Schema not yet supported: {json}"))),
+            Json::Object(object) => self.parse_object(object, space),
+            _ => Err(ValidationError(format!("Schema not yet supported: {json}"))),
         }
     }
 
-    fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<Node, Invalid> {
+    fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<Node, ValidationError> {
         if let Some(kind) = parse_primitive(text) {
             return Ok(Node { kind, attributes: Map::new() });
         }
         let inside = self.index_by_name.get(&Name::new(text, space).full_name());
         // An unqualified name may also refer to a type in the null namespace.
         let found = inside.or_else(|| self.index_by_name.get(text));
-        let index =
-            found.ok_or_else(|| Invalid(format!("Undefined schema: {}", Name::new(text, space).full_name())))?;
+        let index = found
+            .ok_or_else(|| ValidationError(format!("Undefined schema: {}", Name::new(text, space).full_name())))?;
         Ok(Node { kind: Kind::Named(*index), attributes: Map::new() })
     }
 
-    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<Node, Invalid> {
-        let branches = branches.iter().map(|branch| self.node(branch, space)).collect::<Result<Vec<_>, _>>()?;
+    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<Node, ValidationError> {
+        let branches = branches.iter().map(|branch| self.parse_node(branch, space)).collect::<Result<Vec<_>, _>>()?;
         let mut seen = Vec::with_capacity(branches.len());
         for branch in &branches {
             let name = match &branch.kind {
-                Kind::Union(_) => return Err(Invalid("Nested union".to_owned())),
+                Kind::Union(_) => return Err(ValidationError("Nested union".to_owned())),
                 Kind::Named(index) => format!("type {index}"),
                 other => format!("{:?}", std::mem::discriminant(other)),
             };
             if seen.contains(&name) {
-                return Err(Invalid("Duplicate in union: each type may appear only once".to_owned()));
+                return Err(ValidationError("Duplicate in union: each type may appear only once".to_owned()));
             }
             seen.push(name);
         }
         Ok(Node { kind: Kind::Union(branches), attributes: Map::new() })
     }
 
-    fn object(&mut self, object: &Object, space: Option<&str>) -> Result<Node, Invalid> {
+    fn parse_object(&mut self, object: &Object, space: Option<&str>) -> Result<Node, ValidationError> {
         let name = match object.get("type") {
             Some(Json::String(name)) => name.as_str(),
-            None => return Err(Invalid(format!("No type: {}", Json::Object(object.clone())))),
+            None => return Err(ValidationError(format!("No type: {}", Json::Object(object.clone())))),
             Some(_) => return Err(missing_type_error()),
         };
         let attributes = || custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
         let part = |name: &str| {
-            object.get(name).ok_or_else(|| Invalid(format!("no {name}: {}", Json::Object(object.clone()))))
+            object.get(name).ok_or_else(|| ValidationError(format!("no {name}: {}", Json::Object(object.clone()))))
         };
         if let Some(kind) = parse_primitive(name) {
             return Ok(Node { kind, attributes: attributes() });
         }
         match name {
-            "array" => {
-                Ok(Node { kind: Kind::Array(Box::new(self.node(part("items")?, space)?)), attributes: attributes() })
-            }
-            "map" => {
-                Ok(Node { kind: Kind::Map(Box::new(self.node(part("values")?, space)?)), attributes: attributes() })
-            }
+            "array" => Ok(Node {
+                kind: Kind::Array(Box::new(self.parse_node(part("items")?, space)?)),
+                attributes: attributes(),
+            }),
+            "map" => Ok(Node {
+                kind: Kind::Map(Box::new(self.parse_node(part("values")?, space)?)),
+                attributes: attributes(),
+            }),
             "record" | "error" | "enum" | "fixed" => self.parse_named(name, object, space),
             _ => self.resolve_name(name, space).map_err(|_| missing_type_error()),
         }
     }
 
-    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<Node, Invalid> {
-        let text = string(object, "name")?.ok_or_else(|| Invalid(format!("No name in schema: {kind}")))?;
-        let own_space = string(object, "namespace")?;
+    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<Node, ValidationError> {
+        let text =
+            string_attribute(object, "name")?.ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
+        let own_space = string_attribute(object, "namespace")?;
         let name = Name::new(text, own_space.or(space));
         check_name(&name.name)?;
         name.namespace.iter().flat_map(|space| space.split('.')).try_for_each(check_name)?;
         if name.namespace.is_none() && parse_primitive(&name.name).is_some() {
-            return Err(Invalid(format!("Schemas may not be named after primitives: {}", name.name)));
+            return Err(ValidationError(format!("Schemas may not be named after primitives: {}", name.name)));
         }
         let index = self.names.len();
         if self.index_by_name.insert(name.full_name(), index).is_some() {
-            return Err(Invalid(format!("Can't redefine: {}", name.full_name())));
+            return Err(ValidationError(format!("Can't redefine: {}", name.full_name())));
         }
         self.names.push(None);
         let body = match kind {
             "enum" => parse_enum(object)?,
             "fixed" => parse_fixed(object)?,
-            _ => Body::Record { is_error: kind == "error", fields: self.fields(object, name.namespace.as_deref())? },
+            _ => Body::Record {
+                is_error: kind == "error",
+                fields: self.parse_fields(object, name.namespace.as_deref())?,
+            },
         };
         let aliases =
             string_list(object, "aliases")?.iter().map(|alias| Name::new(alias, name.namespace.as_deref())).collect();
@@ -131,44 +137,46 @@ impl Parser {
         if kind == "enum" {
             attributes.shift_remove("default");
         }
-        let doc = string(object, "doc")?.map(str::to_owned);
+        let doc = string_attribute(object, "doc")?.map(str::to_owned);
         self.names[index] = Some(NamedType { name, doc, aliases, attributes, body });
         Ok(Node { kind: Kind::Named(index), attributes: Map::new() })
     }
 
-    fn fields(&mut self, object: &Object, space: Option<&str>) -> Result<Vec<Field>, Invalid> {
+    fn parse_fields(&mut self, object: &Object, space: Option<&str>) -> Result<Vec<Field>, ValidationError> {
         let Some(Json::Array(items)) = object.get("fields") else {
-            return Err(Invalid("Record has no fields".to_owned()));
+            return Err(ValidationError("Record has no fields".to_owned()));
         };
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
         for item in items {
-            let Json::Object(item) = item else { return Err(Invalid(format!("a field is not a JSON object: {item}"))) };
-            let field = self.field(item, space)?;
+            let Json::Object(item) = item else {
+                return Err(ValidationError(format!("a field is not a JSON object: {item}")));
+            };
+            let field = self.parse_field(item, space)?;
             if fields.iter().any(|other| other.name == field.name) {
-                return Err(Invalid(format!("Duplicate field {} in record", field.name)));
+                return Err(ValidationError(format!("Duplicate field {} in record", field.name)));
             }
             fields.push(field);
         }
         Ok(fields)
     }
 
-    fn field(&mut self, object: &Object, space: Option<&str>) -> Result<Field, Invalid> {
-        let name = string(object, "name")?.ok_or_else(|| Invalid("No field name".to_owned()))?;
+    fn parse_field(&mut self, object: &Object, space: Option<&str>) -> Result<Field, ValidationError> {
+        let name = string_attribute(object, "name")?.ok_or_else(|| ValidationError("No field name".to_owned()))?;
         check_name(name)?;
-        let node = object.get("type").ok_or_else(|| Invalid(format!("No field type: {name}")))?;
-        let node = self.node(node, space).map_err(|Invalid(reason)| match reason.contains("field ") {
-            true => Invalid(reason),
-            false => Invalid(format!("{reason} (field {name})")),
+        let node = object.get("type").ok_or_else(|| ValidationError(format!("No field type: {name}")))?;
+        let node = self.parse_node(node, space).map_err(|ValidationError(reason)| match reason.contains("field ") {
+            true => ValidationError(reason),
+            false => ValidationError(format!("{reason} (field {name})")),
         })?;
-        let order = string(object, "order")?.map(str::to_ascii_lowercase);
+        let order = string_attribute(object, "order")?.map(str::to_ascii_lowercase);
         if let Some(order) = &order
             && !["ascending", "descending", "ignore"].contains(&order.as_str())
         {
-            return Err(Invalid(format!("field {name} has an invalid order: {order}")));
+            return Err(ValidationError(format!("field {name} has an invalid order: {order}")));
         }
         Ok(Field {
             name: name.to_owned(),
-            doc: string(object, "doc")?.map(str::to_owned),
+            doc: string_attribute(object, "doc")?.map(str::to_owned),
             node,
             default: object.get("default").cloned(),
             order: order.filter(|order| order != "ascending"),
@@ -178,35 +186,35 @@ impl Parser {
     }
 }
 
-fn missing_type_error() -> Invalid {
-    Invalid(
+fn missing_type_error() -> ValidationError {
+    ValidationError(
         "A schema \"type\" MUST be a primitive type or one of \"enum\", \"fixed\", \"record\", \"error\", \"array\" or \
          \"map\"."
             .to_owned(),
     )
 }
 
-fn parse_enum(object: &Object) -> Result<Body, Invalid> {
+fn parse_enum(object: &Object) -> Result<Body, ValidationError> {
     if !object.get("symbols").is_some_and(Json::is_array) {
-        return Err(Invalid("Enum has no symbols".to_owned()));
+        return Err(ValidationError("Enum has no symbols".to_owned()));
     }
     let symbols = string_list(object, "symbols")?;
     for (index, symbol) in symbols.iter().enumerate() {
         check_name(symbol)?;
         if symbols[..index].contains(symbol) {
-            return Err(Invalid(format!("Duplicate enum symbol: {symbol}")));
+            return Err(ValidationError(format!("Duplicate enum symbol: {symbol}")));
         }
     }
-    let default = string(object, "default")?.map(str::to_owned);
+    let default = string_attribute(object, "default")?.map(str::to_owned);
     if let Some(default) = default.as_ref().filter(|default| !symbols.contains(default)) {
-        return Err(Invalid(format!("The Enum Default: {default} is not in the enum symbol set")));
+        return Err(ValidationError(format!("The Enum Default: {default} is not in the enum symbol set")));
     }
     Ok(Body::Enum { symbols, default })
 }
 
-fn parse_fixed(object: &Object) -> Result<Body, Invalid> {
+fn parse_fixed(object: &Object) -> Result<Body, ValidationError> {
     let size = object.get("size").and_then(Json::as_u64).and_then(|size| i32::try_from(size).ok());
-    let size = size.ok_or_else(|| Invalid("Invalid or no size".to_owned()))?;
+    let size = size.ok_or_else(|| ValidationError("Invalid or no size".to_owned()))?;
     Ok(Body::Fixed { size: size as usize })
 }
 
@@ -224,28 +232,28 @@ fn parse_primitive(name: &str) -> Option<Kind> {
     })
 }
 
-fn check_name(name: &str) -> Result<(), Invalid> {
+fn check_name(name: &str) -> Result<(), ValidationError> {
     let mut chars = name.chars();
-    let first = chars.next().ok_or_else(|| Invalid("Empty name".to_owned()))?;
+    let first = chars.next().ok_or_else(|| ValidationError("Empty name".to_owned()))?;
     if !(first.is_alphabetic() || first == '_') {
-        return Err(Invalid(format!("Illegal initial character: {name}")));
+        return Err(ValidationError(format!("Illegal initial character: {name}")));
     }
     match chars.all(|c| c.is_alphanumeric() || c == '_') {
         true => Ok(()),
-        false => Err(Invalid(format!("Illegal character in: {name}"))),
+        false => Err(ValidationError(format!("Illegal character in: {name}"))),
     }
 }
 
-fn string<'a>(object: &'a Object, name: &str) -> Result<Option<&'a str>, Invalid> {
+fn string_attribute<'a>(object: &'a Object, name: &str) -> Result<Option<&'a str>, ValidationError> {
     match object.get(name) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::String(text)) => Ok(Some(text)),
-        Some(other) => Err(Invalid(format!("`{name}` is not a string: {other}"))),
+        Some(other) => Err(ValidationError(format!("`{name}` is not a string: {other}"))),
     }
 }
 
-fn string_list(object: &Object, name: &str) -> Result<Vec<String>, Invalid> {
-    let invalid = || Invalid(format!("`{name}` is not a list of strings"));
+fn string_list(object: &Object, name: &str) -> Result<Vec<String>, ValidationError> {
+    let invalid = || ValidationError(format!("`{name}` is not a list of strings"));
     match object.get(name) {
         None => Ok(Vec::new()),
         Some(Json::Array(items)) => {

@@ -1,7 +1,7 @@
 //! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
 use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
-use crate::text::json;
+use crate::text::write_json;
 use serde_json::{Map, Value as Json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) fn print(schema: &Schema, style: Style) -> String {
     let printed = (0..schema.names.len()).map(|index| index < known).collect();
     let mut printer =
         Printer { schema, sort_attributes: style == Style::Normalized, printed, depth: 0, out: String::new() };
-    printer.node(&schema.root, None);
+    printer.write_node(&schema.root, None);
     printer.out
 }
 
@@ -34,9 +34,9 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn node(&mut self, node: &Node, space: Option<&str>) {
+    fn write_node(&mut self, node: &Node, space: Option<&str>) {
         match &node.kind {
-            Kind::Union(branches) => self.list(branches, |printer, branch| printer.node(branch, space)),
+            Kind::Union(branches) => self.write_list(branches, |printer, branch| printer.write_node(branch, space)),
             Kind::Named(index) => self.write_named(*index, space),
             Kind::Array(items) => self.write_container("array", "items", items, node, space),
             Kind::Map(values) => self.write_container("map", "values", values, node, space),
@@ -52,7 +52,7 @@ impl Printer<'_> {
 
     fn write_container(&mut self, kind: &str, part: &str, inner: &Node, node: &Node, space: Option<&str>) {
         self.out.push_str(&format!("{{\"type\":\"{kind}\",\"{part}\":"));
-        self.node(inner, space);
+        self.write_node(inner, space);
         self.write_attributes(&node.attributes);
         self.out.push('}');
     }
@@ -80,7 +80,7 @@ impl Printer<'_> {
             self.write_string(named.name.namespace.as_deref().unwrap_or_default());
         }
         self.write_doc(named.doc.as_deref());
-        self.body(named);
+        self.write_body(named);
         self.write_attributes(&named.attributes);
         let aliases: Vec<String> =
             named.aliases.iter().map(|alias| name_in_namespace(alias, named.name.namespace.as_deref())).collect();
@@ -89,15 +89,15 @@ impl Printer<'_> {
         self.depth -= 1;
     }
 
-    fn body(&mut self, named: &NamedType) {
+    fn write_body(&mut self, named: &NamedType) {
         match &named.body {
             Body::Record { fields, .. } => {
                 self.out.push_str(",\"fields\":");
-                self.list(fields, |printer, field| printer.field(field, named.name.namespace.as_deref()));
+                self.write_list(fields, |printer, field| printer.write_field(field, named.name.namespace.as_deref()));
             }
             Body::Enum { symbols, default } => {
                 self.out.push_str(",\"symbols\":");
-                self.list(symbols, |printer, symbol| printer.write_string(symbol));
+                self.write_list(symbols, |printer, symbol| printer.write_string(symbol));
                 if let Some(default) = default {
                     self.out.push_str(",\"default\":");
                     self.write_string(default);
@@ -107,15 +107,15 @@ impl Printer<'_> {
         }
     }
 
-    fn field(&mut self, field: &Field, space: Option<&str>) {
+    fn write_field(&mut self, field: &Field, space: Option<&str>) {
         self.out.push_str("{\"name\":");
         self.write_string(&field.name);
         self.out.push_str(",\"type\":");
-        self.node(&field.node, space);
+        self.write_node(&field.node, space);
         self.write_doc(field.doc.as_deref());
         if let Some(default) = &field.default {
             self.out.push_str(",\"default\":");
-            json(&mut self.out, default, false);
+            write_json(&mut self.out, default, false);
         }
         if let Some(order) = &field.order {
             self.out.push_str(",\"order\":");
@@ -136,7 +136,7 @@ impl Printer<'_> {
     fn write_aliases(&mut self, aliases: &[String]) {
         if !aliases.is_empty() {
             self.out.push_str(",\"aliases\":");
-            self.list(aliases, |printer, alias| printer.write_string(alias));
+            self.write_list(aliases, |printer, alias| printer.write_string(alias));
         }
     }
 
@@ -149,11 +149,11 @@ impl Printer<'_> {
             self.out.push(',');
             self.write_string(name);
             self.out.push(':');
-            json(&mut self.out, value, self.sort_attributes);
+            write_json(&mut self.out, value, self.sort_attributes);
         }
     }
 
-    fn list<T>(&mut self, items: &[T], mut print: impl FnMut(&mut Self, &T)) {
+    fn write_list<T>(&mut self, items: &[T], mut print: impl FnMut(&mut Self, &T)) {
         self.out.push('[');
         for (index, item) in items.iter().enumerate() {
             if index > 0 {
@@ -165,7 +165,7 @@ impl Printer<'_> {
     }
 
     fn write_string(&mut self, text: &str) {
-        json(&mut self.out, &Json::String(text.to_owned()), false);
+        write_json(&mut self.out, &Json::String(text.to_owned()), false);
     }
 }
 

@@ -6,14 +6,14 @@
 use super::compatibility::names_match;
 use super::logical_type::LogicalType;
 use super::{Body, Field, Kind, Node, Schema, Value};
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 use std::cell::Cell;
 
 /// Maximum number of resolution steps. A value in nested unions is tried against every branch of each.
 const MAX_STEPS: usize = 10_000_000;
 
-pub(super) fn resolve(reader: &Schema, writer: &Schema, value: Value) -> Result<Value, Invalid> {
-    Resolver { reader, writer, steps_left: Cell::new(MAX_STEPS) }.value(&reader.root, &writer.root, value)
+pub(super) fn resolve(reader: &Schema, writer: &Schema, value: Value) -> Result<Value, ValidationError> {
+    Resolver { reader, writer, steps_left: Cell::new(MAX_STEPS) }.resolve_value(&reader.root, &writer.root, value)
 }
 
 struct Resolver<'a> {
@@ -23,12 +23,13 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    fn value(&self, reader: &Node, writer: &Node, value: Value) -> Result<Value, Invalid> {
+    fn resolve_value(&self, reader: &Node, writer: &Node, value: Value) -> Result<Value, ValidationError> {
         let left = self.steps_left.get().checked_sub(1);
-        self.steps_left
-            .set(left.ok_or_else(|| Invalid("schema resolution has too many union branches to try".to_owned()))?);
+        self.steps_left.set(
+            left.ok_or_else(|| ValidationError("schema resolution has too many union branches to try".to_owned()))?,
+        );
         if let (Value::Union(branch, inner), Kind::Union(branches)) = (&value, &writer.kind) {
-            return self.value(reader, &branches[*branch], Value::clone(inner));
+            return self.resolve_value(reader, &branches[*branch], Value::clone(inner));
         }
         if let Kind::Union(branches) = &reader.kind {
             return self.resolve_union_branch(branches, writer, value);
@@ -37,7 +38,7 @@ impl Resolver<'_> {
             LogicalType::from_node(self.writer, writer).convert(value, LogicalType::from_node(self.reader, reader))?;
         let misfit = || {
             let (reader, writer) = (reader.name(self.reader), writer.name(self.writer));
-            Invalid(format!("{writer} cannot be read as {reader}"))
+            ValidationError(format!("{writer} cannot be read as {reader}"))
         };
         Ok(match (value, &reader.kind, &writer.kind) {
             (value @ Value::Null, Kind::Null, _) | (value @ Value::Boolean(_), Kind::Boolean, _) => value,
@@ -53,14 +54,15 @@ impl Resolver<'_> {
             (value @ Value::Bytes(_), Kind::Bytes, Kind::Bytes) => value,
             (Value::String(value), Kind::Bytes, _) => Value::Bytes(value.into_bytes()),
             (Value::Bytes(value), Kind::String, Kind::Bytes) => Value::String(
-                String::from_utf8(value).map_err(|_| Invalid("the bytes are not valid UTF-8".to_owned()))?,
+                String::from_utf8(value).map_err(|_| ValidationError("the bytes are not valid UTF-8".to_owned()))?,
             ),
             (Value::Array(items), Kind::Array(reader), Kind::Array(writer)) => {
-                let items = items.into_iter().map(|item| self.value(reader, writer, item));
+                let items = items.into_iter().map(|item| self.resolve_value(reader, writer, item));
                 Value::Array(items.collect::<Result<_, _>>()?)
             }
             (Value::Map(entries), Kind::Map(reader), Kind::Map(writer)) => {
-                let entries = entries.into_iter().map(|(key, value)| Ok((key, self.value(reader, writer, value)?)));
+                let entries =
+                    entries.into_iter().map(|(key, value)| Ok((key, self.resolve_value(reader, writer, value)?)));
                 Value::Map(entries.collect::<Result<_, _>>()?)
             }
             (value, Kind::Named(reader), Kind::Named(writer)) => self.resolve_named(*reader, *writer, value)?,
@@ -70,7 +72,7 @@ impl Resolver<'_> {
 
     /// Resolves a value to one branch of the reader's union. Prefers a branch with the same type and full name, then a
     /// branch that matches by unqualified name or alias, and then the first branch that can read the value.
-    fn resolve_union_branch(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, Invalid> {
+    fn resolve_union_branch(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, ValidationError> {
         let name = writer.name(self.writer);
         let is_match = |branch: &Node| match (&branch.kind, &writer.kind) {
             (Kind::Named(reader), Kind::Named(writer)) => {
@@ -86,61 +88,74 @@ impl Resolver<'_> {
         let mut order: Vec<usize> = (0..branches.len()).collect();
         order.sort_by_key(|index| rank(&branches[*index]));
         for index in order {
-            if let Ok(value) = self.value(&branches[index], writer, value.clone()) {
+            if let Ok(value) = self.resolve_value(&branches[index], writer, value.clone()) {
                 return Ok(Value::Union(index, Box::new(value)));
             }
         }
-        Err(Invalid(format!("no branch of the reader's union matches {name}")))
+        Err(ValidationError(format!("no branch of the reader's union matches {name}")))
     }
 
-    fn resolve_named(&self, reader: usize, writer: usize, value: Value) -> Result<Value, Invalid> {
+    fn resolve_named(&self, reader: usize, writer: usize, value: Value) -> Result<Value, ValidationError> {
         let (reader, writer) = (&self.reader.names[reader], &self.writer.names[writer]);
         let same_name = || match names_match(reader, &writer.name) {
             true => Ok(()),
-            false => Err(Invalid(format!("{} cannot be read as {}", writer.name.full_name(), reader.name.full_name()))),
+            false => Err(ValidationError(format!(
+                "{} cannot be read as {}",
+                writer.name.full_name(),
+                reader.name.full_name()
+            ))),
         };
         match (value, &reader.body, &writer.body) {
             (Value::Record(values), Body::Record { fields, .. }, Body::Record { fields: written, .. }) => {
-                self.record(fields, written, values)
+                self.resolve_record(fields, written, values)
             }
             (Value::Enum(symbol), Body::Enum { symbols, default }, Body::Enum { .. }) => {
                 same_name()?;
                 let known = Some(&symbol).filter(|symbol| symbols.contains(symbol)).or(default.as_ref());
-                let known =
-                    known.ok_or_else(|| Invalid(format!("{} has no symbol {symbol}", reader.name.full_name())))?;
+                let known = known
+                    .ok_or_else(|| ValidationError(format!("{} has no symbol {symbol}", reader.name.full_name())))?;
                 Ok(Value::Enum(known.clone()))
             }
             (Value::Bytes(bytes), Body::Fixed { size }, Body::Fixed { .. }) if bytes.len() == *size => {
                 same_name()?;
                 Ok(Value::Bytes(bytes))
             }
-            _ => Err(Invalid(format!("{} cannot be read as {}", writer.name.full_name(), reader.name.full_name()))),
+            _ => Err(ValidationError(format!(
+                "{} cannot be read as {}",
+                writer.name.full_name(),
+                reader.name.full_name()
+            ))),
         }
     }
 
-    fn record(&self, fields: &[Field], written: &[Field], values: Vec<Value>) -> Result<Value, Invalid> {
+    fn resolve_record(
+        &self,
+        fields: &[Field],
+        written: &[Field],
+        values: Vec<Value>,
+    ) -> Result<Value, ValidationError> {
         let mut values: Vec<Option<Value>> = values.into_iter().map(Some).collect();
         let sources = match_writer_fields(fields, written)?;
         let mut read = Vec::with_capacity(fields.len());
         for (field, source) in fields.iter().zip(sources) {
-            let at = |Invalid(reason): Invalid| Invalid(format!("field {}: {reason}", field.name));
+            let at =
+                |ValidationError(reason): ValidationError| ValidationError(format!("field {}: {reason}", field.name));
             let value = match source {
                 Some(index) => {
                     let value = values[index].take().expect("each writer field should map to only one reader field");
-                    self.value(&field.node, &written[index].node, value).map_err(at)?
+                    self.resolve_value(&field.node, &written[index].node, value).map_err(at)?
                 }
-                None => self.default(field).map_err(at)?,
+                None => self.default_value(field).map_err(at)?,
             };
             read.push(value);
         }
         Ok(Value::Record(read))
     }
 
-    fn default(&self, field: &Field) -> Result<Value, Invalid> {
-        let json = field
-            .default
-            .as_ref()
-            .ok_or_else(|| Invalid("the field is missing from the writer's schema and has no default".to_owned()))?;
+    fn default_value(&self, field: &Field) -> Result<Value, ValidationError> {
+        let json = field.default.as_ref().ok_or_else(|| {
+            ValidationError("the field is missing from the writer's schema and has no default".to_owned())
+        })?;
         let bytes = super::encode::encode_default(self.reader, &field.node, json)?;
         super::decode::decode_node(self.reader, &field.node, &bytes)
     }
@@ -148,7 +163,7 @@ impl Resolver<'_> {
 
 /// Returns, for each reader field, the index of the writer field that it is read from. A reader field is matched by its
 /// own name if the writer has a field with that name, and by its aliases otherwise.
-fn match_writer_fields(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, Invalid> {
+fn match_writer_fields(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, ValidationError> {
     let index_of = |name: &String| written.iter().position(|field| field.name == *name);
     let mut sources: Vec<Option<usize>> = fields
         .iter()
@@ -163,7 +178,10 @@ fn match_writer_fields(fields: &[Field], written: &[Field]) -> Result<Vec<Option
         let is_of_another = |name: &String| fields.iter().any(|field| field.name == *name);
         let rival = field.aliases.iter().find(|alias| index_of(alias).is_some() && !is_of_another(alias));
         if let (Some(_), Some(rival)) = (&source, rival) {
-            return Err(Invalid(format!("writer fields {rival} and {} both map to the same reader field", field.name)));
+            return Err(ValidationError(format!(
+                "writer fields {rival} and {} both map to the same reader field",
+                field.name
+            )));
         }
     }
     Ok(sources)

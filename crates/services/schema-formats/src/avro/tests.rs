@@ -4,7 +4,7 @@ use super::{JsonForm, Schema, Value};
 use crate::difference::ReaderWriterLabels;
 use serde_json::{Value as Json, json};
 
-fn rows(text: &'static str) -> impl Iterator<Item = (String, Json)> {
+fn parse_test_cases(text: &'static str) -> impl Iterator<Item = (String, Json)> {
     text.lines().map(|line| {
         let json: Json = serde_json::from_str(line).expect("each line should be JSON");
         (json["name"].as_str().expect("each case should have a name").to_owned(), json)
@@ -46,7 +46,7 @@ fn normalize_json(json: &Json) -> Json {
 #[test]
 fn values_are_decoded_as_in_the_java_library() {
     let mut mismatches = Vec::new();
-    for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
+    for (name, row) in parse_test_cases(include_str!("../../testdata/avro-pairs.jsonl")) {
         let (writer, reader) = (schema(&row["writer"]), schema(&row["reader"]));
         let bytes = from_hex(row["bytes"].as_str().expect("bytes"));
         let read = writer.decode(&bytes).and_then(|value| reader.resolve(&writer, value));
@@ -63,7 +63,7 @@ fn values_are_decoded_as_in_the_java_library() {
 #[test]
 fn compatibility_results_match_confluent_registry() {
     let mut mismatches = Vec::new();
-    for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
+    for (name, row) in parse_test_cases(include_str!("../../testdata/avro-pairs.jsonl")) {
         let found = super::find_incompatibilities(
             &schema(&row["reader"]),
             &schema(&row["writer"]),
@@ -78,7 +78,7 @@ fn compatibility_results_match_confluent_registry() {
 
 #[test]
 fn schemas_are_printed_as_in_the_java_library() {
-    for (name, row) in rows(include_str!("../../testdata/avro-texts.jsonl")) {
+    for (name, row) in parse_test_cases(include_str!("../../testdata/avro-texts.jsonl")) {
         let parsed = Schema::parse(&row["schema"].to_string(), &[]);
         assert_eq!(parsed.ok().map(|schema| schema.to_text()).as_deref(), row["text"].as_str(), "{name}");
     }
@@ -108,7 +108,7 @@ fn values_are_encoded_as_in_the_java_library() {
         ("uuid as string", "4831323365343536372d453839422d313264332d613435362d343236363134313734303030"),
     ];
     let mut mismatches = Vec::new();
-    for (name, row) in rows(include_str!("../../testdata/avro-writes.jsonl")) {
+    for (name, row) in parse_test_cases(include_str!("../../testdata/avro-writes.jsonl")) {
         let written = schema(&row["schema"]).encode(&row["value"], JsonForm::HumanReadable);
         let written =
             written.map_or("error".to_owned(), |bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect());

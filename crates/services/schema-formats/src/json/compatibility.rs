@@ -18,7 +18,7 @@ const MAX_DIFFERENCES: usize = 50;
 
 pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
     let comparisons_left = MAX_COMPARISONS;
-    let mut check = Check {
+    let mut check = CompatibilityChecker {
         reader,
         writer,
         roles,
@@ -31,7 +31,7 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Re
     check.incompatibilities
 }
 
-struct Check<'a> {
+struct CompatibilityChecker<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     roles: ReaderWriterLabels,
@@ -43,7 +43,7 @@ struct Check<'a> {
     incompatibilities: Vec<Difference>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> CompatibilityChecker<'a> {
     fn compare_subschemas(&mut self, reader: Subschema<'a>, writer: Subschema<'a>, path: &str) {
         let key = (std::ptr::from_ref(reader.json).addr(), std::ptr::from_ref(writer.json).addr());
         if let Some(known) = self.result_cache.get(&key) {
@@ -60,7 +60,11 @@ impl<'a> Check<'a> {
 
     fn compare_shapes(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
         if self.depth > MAX_DEPTH || self.comparisons_left == 0 {
-            return self.add("TOO_LARGE_TO_COMPARE", path, "is nested too deeply or has too many combinations");
+            return self.add_incompatibility(
+                "TOO_LARGE_TO_COMPARE",
+                path,
+                "is nested too deeply or has too many combinations",
+            );
         }
         self.depth += 1;
         self.comparisons_left -= 1;
@@ -78,32 +82,32 @@ impl<'a> Check<'a> {
             (new, Shape::Combined(combination, parts)) => self.compare_combined_writer(new, *combination, parts, path),
             (Shape::Typed(reader, new_at, new), Shape::Typed(writer, old_at, old)) if can_read(*reader, *writer) => {
                 match reader {
-                    Type::String => self.string(new, old, path),
-                    Type::Integer | Type::Number => self.number(new, old, path),
-                    Type::Array => self.array((*new_at, new), (*old_at, old), path),
-                    Type::Object => self.object((*new_at, new), (*old_at, old), path),
+                    Type::String => self.check_string(new, old, path),
+                    Type::Integer | Type::Number => self.check_number(new, old, path),
+                    Type::Array => self.check_array((*new_at, new), (*old_at, old), path),
+                    Type::Object => self.check_object((*new_at, new), (*old_at, old), path),
                     Type::Null | Type::Boolean => {}
                 }
             }
             (Shape::Typed(Type::Integer, ..), Shape::Typed(Type::Number, ..)) => {
-                self.add("TYPE_NARROWED", path, "has a narrower type");
+                self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
             }
             (Shape::Enum(new), Shape::Enum(old)) => {
                 if !old.iter().all(|value| new.contains(value)) {
                     let is_narrower = new.iter().all(|value| old.contains(value));
                     let reason = if is_narrower { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
-                    self.add(reason, path, "is missing enum values");
+                    self.add_incompatibility(reason, path, "is missing enum values");
                 }
             }
             (Shape::Const(new), Shape::Const(old)) if new == old => {}
             (Shape::Not(new), Shape::Not(old)) => self.compare_negations(*new, *old, path),
-            _ => self.add("TYPE_CHANGED", path, "has a different type"),
+            _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
         }
     }
 
     /// Compares two `not` schemas with the sides swapped: the reader may exclude fewer values, but not more.
     fn compare_negations(&mut self, new: Subschema<'a>, old: Subschema<'a>, path: &str) {
-        let mut turned = Check {
+        let mut turned = CompatibilityChecker {
             reader: self.writer,
             writer: self.reader,
             roles: self.roles,
@@ -115,7 +119,7 @@ impl<'a> Check<'a> {
         turned.compare_subschemas(old, new, path);
         self.comparisons_left = turned.comparisons_left;
         if !turned.incompatibilities.is_empty() {
-            self.add("NOT_TYPE_EXTENDED", path, "excludes more values");
+            self.add_incompatibility("NOT_TYPE_EXTENDED", path, "excludes more values");
         }
     }
 
@@ -138,7 +142,7 @@ impl<'a> Check<'a> {
             }
         }
         if combination != Combination::AllOf {
-            self.add("TYPE_CHANGED", path, "has none of the old types");
+            self.add_incompatibility("TYPE_CHANGED", path, "has none of the old types");
         }
     }
 
@@ -163,7 +167,7 @@ impl<'a> Check<'a> {
         }
         if combination == Combination::AllOf || self.incompatibilities.len() > before {
             self.incompatibilities.truncate(before);
-            self.add("TYPE_CHANGED", path, "has a different type");
+            self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
         }
     }
 
@@ -178,14 +182,14 @@ impl<'a> Check<'a> {
         // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
         // be safe.
         if reader != writer && reader != Combination::AnyOf {
-            return self.add("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
+            return self.add_incompatibility("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
         }
         let (reason, description) = match writer {
             Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
-                return self.add("PRODUCT_TYPE_EXTENDED", path, "has more allOf constraints");
+                return self.add_incompatibility("PRODUCT_TYPE_EXTENDED", path, "has more allOf constraints");
             }
             Combination::AnyOf | Combination::OneOf if new.len() < old.len() => {
-                return self.add("SUM_TYPE_NARROWED", path, "has fewer branches");
+                return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
             }
             _ => ("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "has a branch that does not match any old one"),
         };
@@ -195,7 +199,7 @@ impl<'a> Check<'a> {
             (Combination::AnyOf | Combination::OneOf, _) => old.len(),
         };
         if self.max_matching(new, old) < required {
-            self.add(reason, path, description);
+            self.add_incompatibility(reason, path, description);
         }
     }
 
@@ -220,7 +224,7 @@ impl<'a> Check<'a> {
             .count()
     }
 
-    fn add(&mut self, reason: &'static str, path: &str, detail: &str) {
+    fn add_incompatibility(&mut self, reason: &'static str, path: &str, detail: &str) {
         let ReaderWriterLabels { reader, writer } = self.roles;
         let description = format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
         let description = match detail.contains("more") || detail.contains("narrower") || detail.contains("fewer") {

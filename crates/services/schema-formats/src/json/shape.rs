@@ -2,14 +2,14 @@
 //! (`anyOf`, `oneOf` or `allOf`).
 
 use super::Schema;
-use crate::parsing::Invalid;
+use crate::parsing::ValidationError;
 use crate::text::percent_decode;
 use serde_json::{Map, Value as Json};
 
 /// A subschema in one of the documents.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subschema<'a> {
-    pub(super) document: usize,
+    pub(super) document_index: usize,
     pub(super) json: &'a Json,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Subschema<'a> {
 
 impl Schema {
     pub(super) fn root(&self) -> Subschema<'_> {
-        Subschema { document: 0, json: &self.documents[0].json }
+        Subschema { document_index: 0, json: &self.documents[0].json }
     }
 
     /// Returns the shape of a subschema. References were validated during parsing.
@@ -111,7 +111,7 @@ impl Schema {
             _ => return Shape::Any,
         };
         let mut parts = Vec::new();
-        if let Some(types) = types(subschema, object) {
+        if let Some(types) = shape_from_types(subschema, object) {
             parts.push(CombinationPart::Keyword(types));
         }
         if let Some(Json::Array(values)) = object.get("enum") {
@@ -147,32 +147,33 @@ impl Schema {
     }
 
     /// Follows `$ref` to the schema that it names.
-    pub(super) fn follow_refs<'a>(&'a self, mut subschema: Subschema<'a>) -> Result<Subschema<'a>, Invalid> {
+    pub(super) fn follow_refs<'a>(&'a self, mut subschema: Subschema<'a>) -> Result<Subschema<'a>, ValidationError> {
         for _ in 0..MAX_REF_CHAIN {
             let Some(Json::String(reference)) = subschema.json.get("$ref") else { return Ok(subschema) };
-            subschema = self.resolve_ref(subschema.document, reference)?;
+            subschema = self.resolve_ref(subschema.document_index, reference)?;
         }
-        Err(Invalid("a $ref refers to itself".to_owned()))
+        Err(ValidationError("a $ref refers to itself".to_owned()))
     }
 
-    fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, Invalid> {
+    fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, ValidationError> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let is_match = |document: &super::Document| {
-            document.name == name || document.json.get("$id").and_then(Json::as_str) == Some(name)
+        let is_match = |document_index: &super::Document| {
+            document_index.name == name || document_index.json.get("$id").and_then(Json::as_str) == Some(name)
         };
-        let document = match name {
+        let document_index = match name {
             "" => Some(from),
             _ => self.documents.iter().position(is_match).or_else(|| self.find_document_by_suffix(name)),
         };
-        let document = document.ok_or_else(|| Invalid(format!("cannot resolve $ref: no reference is named {name}")))?;
-        let root = &self.documents[document].json;
+        let document_index = document_index
+            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: no reference is named {name}")))?;
+        let root = &self.documents[document_index].json;
         let json = match fragment {
             "" => Some(root),
             _ if fragment.starts_with('/') => root.pointer(&percent_decode(fragment)),
             anchor => find_anchor(root, anchor),
         };
-        json.map(|json| Subschema { document, json })
-            .ok_or_else(|| Invalid(format!("cannot resolve $ref: {reference} does not exist")))
+        json.map(|json| Subschema { document_index, json })
+            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: {reference} does not exist")))
     }
 
     /// Finds a document by matching its name against the end of a `$ref`. A suffix match is needed because resolving a
@@ -185,7 +186,7 @@ impl Schema {
     }
 }
 
-fn types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<Shape<'a>> {
+fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<Shape<'a>> {
     let known = |name: &str| TYPES.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let kinds: Vec<Type> = match object.get("type") {
         Some(Json::String(name)) => known(name).into_iter().collect(),
@@ -237,18 +238,18 @@ fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
 
 /// Rejects schemas that no validator could use: unknown types, keywords with the wrong value type, and dangling
 /// references.
-pub(super) fn check(schema: &Schema) -> Result<(), Invalid> {
-    for document in 0..schema.documents.len() {
-        check_subschema(schema, Subschema { document, json: &schema.documents[document].json })?;
+pub(super) fn check_well_formed(schema: &Schema) -> Result<(), ValidationError> {
+    for document_index in 0..schema.documents.len() {
+        check_subschema(schema, Subschema { document_index, json: &schema.documents[document_index].json })?;
     }
     Ok(())
 }
 
-fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Invalid> {
+fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), ValidationError> {
     let object = match subschema.json {
         Json::Bool(_) => return Ok(()),
         Json::Object(object) => object,
-        other => return Err(Invalid(format!("a schema must be an object, true or false, not {other}"))),
+        other => return Err(ValidationError(format!("a schema must be an object, true or false, not {other}"))),
     };
     if object.get("$ref").is_some_and(Json::is_string) {
         schema.follow_refs(subschema)?;
@@ -279,7 +280,7 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Inva
                 json,
             ) => check_subschema(schema, subschema.child(json))?,
             ("properties" | "patternProperties" | "definitions" | "$defs" | "allOf" | "anyOf" | "oneOf", other) => {
-                return Err(Invalid(format!("{keyword} is {other}")));
+                return Err(ValidationError(format!("{keyword} is {other}")));
             }
             _ => {}
         }
@@ -287,17 +288,17 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Inva
     Ok(())
 }
 
-fn check_types(object: &Map<String, Json>) -> Result<(), Invalid> {
+fn check_types(object: &Map<String, Json>) -> Result<(), ValidationError> {
     let is_known = |name: &Json| TYPES.iter().any(|(known, _)| name.as_str() == Some(known));
     match object.get("type") {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().all(is_known) => Ok(()),
         Some(name) if is_known(name) => Ok(()),
-        Some(other) => Err(Invalid(format!("unknown type {other}"))),
+        Some(other) => Err(ValidationError(format!("unknown type {other}"))),
     }
 }
 
-fn check_limits(object: &Map<String, Json>) -> Result<(), Invalid> {
+fn check_limits(object: &Map<String, Json>) -> Result<(), ValidationError> {
     let is_number = ["minimum", "maximum", "multipleOf"];
     let is_count = ["minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"];
     let is_invalid = |keyword: &&&str| match object.get(**keyword) {
@@ -307,6 +308,6 @@ fn check_limits(object: &Map<String, Json>) -> Result<(), Invalid> {
     };
     match is_number.iter().chain(&is_count).find(is_invalid) {
         None => Ok(()),
-        Some(keyword) => Err(Invalid(format!("{keyword} is {}", object[*keyword]))),
+        Some(keyword) => Err(ValidationError(format!("{keyword} is {}", object[*keyword]))),
     }
 }

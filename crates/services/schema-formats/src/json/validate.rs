@@ -21,7 +21,7 @@ type Object = Map<String, Json>;
 type JsonValidationResult = Result<(), String>;
 
 pub(super) fn validate(schema: &Schema, value: &Json) -> JsonValidationResult {
-    Validator { schema, depth: 0, steps_left: MAX_STEPS }.value(schema.root(), value, "")
+    Validator { schema, depth: 0, steps_left: MAX_STEPS }.validate_value(schema.root(), value, "")
 }
 
 struct Validator<'a> {
@@ -31,18 +31,18 @@ struct Validator<'a> {
 }
 
 impl<'a> Validator<'a> {
-    fn value(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
+    fn validate_value(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
         if self.depth > MAX_DEPTH || self.steps_left == 0 {
             return Err("the schema is too recursive to validate against".to_owned());
         }
         self.depth += 1;
         self.steps_left -= 1;
-        let checked = self.check(subschema, value, at);
+        let checked = self.check_keywords(subschema, value, at);
         self.depth -= 1;
         checked
     }
 
-    fn check(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
+    fn check_keywords(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
         let subschema = self.schema.follow_refs(subschema).map_err(|invalid| invalid.0)?;
         let schema = match subschema.json {
             Json::Bool(true) => return Ok(()),
@@ -66,8 +66,8 @@ impl<'a> Validator<'a> {
         match value {
             Json::Number(number) => check_number(schema, number.as_f64().unwrap_or_default(), at)?,
             Json::String(text) => check_text(schema, text, at)?,
-            Json::Array(items) => self.array(subschema, schema, items, at)?,
-            Json::Object(object) => self.object(subschema, schema, object, at)?,
+            Json::Array(items) => self.check_array(subschema, schema, items, at)?,
+            Json::Object(object) => self.check_object(subschema, schema, object, at)?,
             Json::Null | Json::Bool(_) => {}
         }
         self.check_combinations(subschema, schema, value, at)
@@ -82,14 +82,14 @@ impl<'a> Validator<'a> {
     ) -> JsonValidationResult {
         let parts = |keyword: &str| schema.get(keyword).and_then(Json::as_array);
         for part in parts("allOf").into_iter().flatten() {
-            self.value(subschema.child(part), value, at)?;
+            self.validate_value(subschema.child(part), value, at)?;
         }
         for (keyword, is_one) in [("anyOf", false), ("oneOf", true)] {
             let Some(parts) = parts(keyword) else { continue };
             let mut fitting = 0;
             let mut message = String::new();
             for part in parts {
-                match self.value(subschema.child(part), value, at) {
+                match self.validate_value(subschema.child(part), value, at) {
                     Ok(()) => fitting += 1,
                     Err(reason) => message = reason,
                 }
@@ -100,19 +100,20 @@ impl<'a> Validator<'a> {
                 _ => {}
             }
         }
-        if schema.get("not").is_some_and(|inner| self.value(subschema.child(inner), value, at).is_ok()) {
+        if schema.get("not").is_some_and(|inner| self.validate_value(subschema.child(inner), value, at).is_ok()) {
             return Err(format!("{} matches the schema excluded by `not`", path_label(at)));
         }
         if let Some(condition) = schema.get("if") {
-            let branch = if self.value(subschema.child(condition), value, at).is_ok() { "then" } else { "else" };
+            let branch =
+                if self.validate_value(subschema.child(condition), value, at).is_ok() { "then" } else { "else" };
             if let Some(branch) = schema.get(branch) {
-                self.value(subschema.child(branch), value, at)?;
+                self.validate_value(subschema.child(branch), value, at)?;
             }
         }
         Ok(())
     }
 
-    fn array(
+    fn check_array(
         &mut self,
         subschema: Subschema<'a>,
         schema: &'a Object,
@@ -131,11 +132,12 @@ impl<'a> Validator<'a> {
         };
         for (index, item) in items.iter().enumerate() {
             if let Some(expected) = first.get(index).or(rest) {
-                self.value(subschema.child(expected), item, &format!("{at}/{index}"))?;
+                self.validate_value(subschema.child(expected), item, &format!("{at}/{index}"))?;
             }
         }
         if let Some(expected) = schema.get("contains") {
-            let count = items.iter().filter(|item| self.value(subschema.child(expected), item, at).is_ok()).count();
+            let count =
+                items.iter().filter(|item| self.validate_value(subschema.child(expected), item, at).is_ok()).count();
             let limit =
                 |keyword: &str| schema.get(keyword).and_then(Json::as_u64).and_then(|n| usize::try_from(n).ok());
             if count < limit("minContains").unwrap_or(1) || limit("maxContains").is_some_and(|max| count > max) {
@@ -148,7 +150,7 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    fn object(
+    fn check_object(
         &mut self,
         subschema: Subschema<'a>,
         schema: &'a Object,
@@ -161,7 +163,7 @@ impl<'a> Validator<'a> {
         for (name, value) in object {
             let at = format!("{at}/{name}");
             if let Some(names) = schema.get("propertyNames") {
-                self.value(subschema.child(names), &Json::from(name.as_str()), &at)?;
+                self.validate_value(subschema.child(names), &Json::from(name.as_str()), &at)?;
             }
             let patterns = part("patternProperties").into_iter().flatten();
             let declared = part("properties").and_then(|properties| properties.get(name));
@@ -175,14 +177,14 @@ impl<'a> Validator<'a> {
                 expected.extend(schema.get("additionalProperties"));
             }
             for inner in expected {
-                self.value(subschema.child(inner), value, &at)?;
+                self.validate_value(subschema.child(inner), value, &at)?;
             }
         }
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (_, expected) in part(keyword).into_iter().flatten().filter(|(name, _)| object.contains_key(*name)) {
                 match expected {
                     Json::Array(_) => check_required(Some(expected), object, at)?,
-                    inner => self.value(subschema.child(inner), &Json::Object(object.clone()), at)?,
+                    inner => self.validate_value(subschema.child(inner), &Json::Object(object.clone()), at)?,
                 }
             }
         }

@@ -6,22 +6,23 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Oneof
 use std::collections::BTreeSet;
 
 pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
-    let mut check = Check { roles, seen: BTreeSet::new(), pending: Vec::new(), found_differences: Vec::new() };
+    let mut check =
+        CompatibilityChecker { roles, seen: BTreeSet::new(), pending: Vec::new(), found_differences: Vec::new() };
     if reader.root_file.package_name() != writer.root_file.package_name() {
         let ReaderWriterLabels { reader, writer } = roles;
         let description =
             format!("The package at '#/' in the {reader} schema does not match the package in the {writer} schema");
-        check.add("PACKAGE_CHANGED", "#/", description);
+        check.push_difference("PACKAGE_CHANGED", "#/", description);
     }
-    check.messages(reader.root_file.messages().collect(), writer.root_file.messages().collect(), "#/");
+    check.check_messages(reader.root_file.messages().collect(), writer.root_file.messages().collect(), "#/");
     // Iterate rather than recurse, because messages can refer to each other through any number of files.
     while let Some((reader, writer, path)) = check.pending.pop() {
-        check.message(&reader, &writer, &path);
+        check.check_message(&reader, &writer, &path);
     }
     check.found_differences
 }
 
-struct Check {
+struct CompatibilityChecker {
     roles: ReaderWriterLabels,
     /// The writer's messages that have been compared or are queued.
     seen: BTreeSet<String>,
@@ -42,8 +43,8 @@ enum Encoding {
     Message,
 }
 
-impl Check {
-    fn messages(&mut self, readers: Vec<MessageDescriptor>, writers: Vec<MessageDescriptor>, path: &str) {
+impl CompatibilityChecker {
+    fn check_messages(&mut self, readers: Vec<MessageDescriptor>, writers: Vec<MessageDescriptor>, path: &str) {
         for writer in writers.into_iter().filter(|message| !message.is_map_entry()) {
             let path = child_path(path, writer.name());
             match readers.iter().find(|reader| reader.name() == writer.name()) {
@@ -53,7 +54,7 @@ impl Check {
                     let description = format!(
                         "The {reader} schema is missing a MESSAGE type at path '{path}' in the {writer} schema"
                     );
-                    self.add("MESSAGE_REMOVED", &path, description);
+                    self.push_difference("MESSAGE_REMOVED", &path, description);
                 }
             }
         }
@@ -65,12 +66,12 @@ impl Check {
         }
     }
 
-    fn message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor, path: &str) {
-        self.messages(reader.child_messages().collect(), writer.child_messages().collect(), path);
+    fn check_message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor, path: &str) {
+        self.check_messages(reader.child_messages().collect(), writer.child_messages().collect(), path);
         for old in writer.fields() {
             let path = child_path(path, old.number());
             match reader.get_field(old.number()) {
-                Some(new) => self.field(&new, &old, &path),
+                Some(new) => self.compare_fields(&new, &old, &path),
                 None => self.check_removed_field(&old, reader, &path),
             }
         }
@@ -124,7 +125,7 @@ impl Check {
         }
     }
 
-    fn field(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
+    fn compare_fields(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
         match (new.kind(), old.kind()) {
             _ if new.is_map() != old.is_map() => self.report_kind_changed(path),
             (Kind::Message(new), Kind::Message(old)) if new.is_map_entry() && old.is_map_entry() => {
@@ -165,7 +166,7 @@ impl Check {
                 let description = format!(
                     "The kind of a SCALAR field at path '{path}' in the {reader} schema does not match its kind in the {writer} schema"
                 );
-                self.add("FIELD_SCALAR_KIND_CHANGED", path, description);
+                self.push_difference("FIELD_SCALAR_KIND_CHANGED", path, description);
             }
         }
     }
@@ -176,14 +177,14 @@ impl Check {
 
     fn report(&mut self, reason: &'static str, path: &str, description: &str) {
         let ReaderWriterLabels { reader, writer } = self.roles;
-        self.add(
+        self.push_difference(
             reason,
             path,
             format!("The {reader} schema {description} at path '{path}', unlike the {writer} schema"),
         );
     }
 
-    fn add(&mut self, reason: &'static str, path: &str, description: String) {
+    fn push_difference(&mut self, reason: &'static str, path: &str, description: String) {
         self.found_differences.push(Difference { reason, path: path.to_owned(), description, detail: None });
     }
 }

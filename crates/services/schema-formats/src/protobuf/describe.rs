@@ -1,6 +1,6 @@
 //! Descriptor variants: the binary form for Confluent's clients, and the canonical order for `normalize=true`.
 
-use super::print::{is_in_oneof, is_map_entry, names};
+use super::print::{is_in_oneof, is_map_entry, refers_to_nested_message};
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
@@ -9,7 +9,10 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 ///
 /// It differs from a Protobuf compiler's output in three ways: oneof fields come first, only oneof fields have the
 /// `optional` label, and type names are spelled as in the schema text.
-pub(super) fn described(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
+pub(super) fn to_confluent_descriptor(
+    file: &FileDescriptorProto,
+    resolved: &FileDescriptorProto,
+) -> FileDescriptorProto {
     let messages = file.message_type.iter().zip(&resolved.message_type);
     FileDescriptorProto {
         dependency: file.dependency.clone(),
@@ -28,7 +31,7 @@ fn described_message(message: &DescriptorProto, resolved: &DescriptorProto) -> D
     let mut nested_type: Vec<DescriptorProto> =
         message.nested_type.iter().zip(&resolved.nested_type).map(|(m, r)| described_message(m, r)).collect();
     for entry in nested_type.iter_mut().filter(|inner| is_map_entry(inner)) {
-        if let Some(field) = field.iter_mut().find(|field| names(field, entry.name())) {
+        if let Some(field) = field.iter_mut().find(|field| refers_to_nested_message(field, entry.name())) {
             let name = format!("{}Entry", field.name());
             entry.name = Some(name.clone());
             field.type_name = Some(name);

@@ -15,11 +15,11 @@ mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
     pub(super) const FILE_ENUM_TAG: i32 = 5;
     pub(super) const FILE_SERVICE: i32 = 6;
-    pub(super) const FIELD: i32 = 2;
+    pub(super) const FIELD_TAG: i32 = 2;
     pub(super) const NESTED_TYPE_TAG: i32 = 3;
     pub(super) const ENUM_TYPE_TAG: i32 = 4;
     pub(super) const ONEOF_TAG: i32 = 8;
-    pub(super) const VALUE: i32 = 2;
+    pub(super) const ENUM_VALUE_TAG: i32 = 2;
     pub(super) const METHOD_TAG: i32 = 2;
 }
 
@@ -41,10 +41,10 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         head.push_str(&format!("package {package};\n"));
     }
     let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| &o.uninterpreted_option);
-    let types = printer.types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM_TAG);
+    let types = printer.format_types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM_TAG);
     let services = file.service.iter().enumerate();
     let services =
-        services.map(|(index, service)| printer.service(service, &[tag::FILE_SERVICE, index as i32])).collect();
+        services.map(|(index, service)| printer.format_service(service, &[tag::FILE_SERVICE, index as i32])).collect();
     join_sections(&[head, format_imports(file), options, types, printer.format_extensions(&file.extension), services])
 }
 
@@ -69,7 +69,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     /// Prints messages and enums in source order.
-    fn types(
+    fn format_types(
         &self,
         path: &[i32],
         messages: &[DescriptorProto],
@@ -81,7 +81,7 @@ impl Printer<'_> {
         let mut types = Vec::new();
         for (index, message) in messages.iter().enumerate().filter(|(_, message)| !is_map_entry(message)) {
             let path = at(message_tag, index);
-            types.push((self.source_position(&path), self.message(message, &path)));
+            types.push((self.source_position(&path), self.format_message(message, &path)));
         }
         for (index, one) in enums.iter().enumerate() {
             let path = at(enum_tag, index);
@@ -96,11 +96,11 @@ impl Printer<'_> {
         Some((*span.first()?, *span.get(1)?))
     }
 
-    fn message(&self, message: &DescriptorProto, path: &[i32]) -> String {
+    fn format_message(&self, message: &DescriptorProto, path: &[i32]) -> String {
         let options =
             option_lines(message.options.as_ref(), "google.protobuf.MessageOptions", |o| &o.uninterpreted_option);
         let field = |(index, field): (usize, &FieldDescriptorProto)| {
-            self.field(field, message, &[path, &[tag::FIELD, index as i32]].concat())
+            self.format_field(field, message, &[path, &[tag::FIELD_TAG, index as i32]].concat())
         };
         let fields = message.field.iter().enumerate();
         let plain = fields.clone().filter(|(_, field)| !is_in_oneof(field)).map(field).collect();
@@ -110,7 +110,7 @@ impl Printer<'_> {
             let members: String = fields.clone().filter(|(_, field)| is_its(field)).map(field).collect();
             if !members.is_empty() {
                 let comments = self.format_comments(&[path, &[tag::ONEOF_TAG, index as i32]].concat());
-                oneofs.push_str(&format!("{comments}{}", block(&format!("oneof {}", oneof.name()), &[members])));
+                oneofs.push_str(&format!("{comments}{}", format_block(&format!("oneof {}", oneof.name()), &[members])));
             }
         }
         let extensions: String = message
@@ -119,17 +119,20 @@ impl Printer<'_> {
             .map(|range| format!("extensions {};\n", format_range(range.start(), range.end())))
             .collect();
         let types =
-            self.types(path, &message.nested_type, tag::NESTED_TYPE_TAG, &message.enum_type, tag::ENUM_TYPE_TAG);
+            self.format_types(path, &message.nested_type, tag::NESTED_TYPE_TAG, &message.enum_type, tag::ENUM_TYPE_TAG);
         let reserved = format_reserved(
             message.reserved_range.iter().map(|range| format_range(range.start(), range.end())).collect(),
             &message.reserved_name,
         );
         let parts = [reserved, options, plain, oneofs, extensions, types, self.format_extensions(&message.extension)];
-        format!("{}{}", self.format_comments(path), block(&format!("message {}", message.name()), &parts))
+        format!("{}{}", self.format_comments(path), format_block(&format!("message {}", message.name()), &parts))
     }
 
-    fn field(&self, field: &FieldDescriptorProto, message: &DescriptorProto, path: &[i32]) -> String {
-        let entry = message.nested_type.iter().find(|inner| is_map_entry(inner) && names(field, inner.name()));
+    fn format_field(&self, field: &FieldDescriptorProto, message: &DescriptorProto, path: &[i32]) -> String {
+        let entry = message
+            .nested_type
+            .iter()
+            .find(|inner| is_map_entry(inner) && refers_to_nested_message(field, inner.name()));
         let (label, kind) = match entry.map(|entry| entry.field.as_slice()) {
             Some([key, value]) => ("", format!("map<{}, {}>", type_name(key), type_name(value))),
             _ => (self.label(field), type_name(field)),
@@ -171,7 +174,7 @@ impl Printer<'_> {
         );
         body.push_str(&option_lines(one.options.as_ref(), "google.protobuf.EnumOptions", |o| &o.uninterpreted_option));
         for (index, value) in one.value.iter().enumerate() {
-            let comments = self.format_comments(&[path, &[tag::VALUE, index as i32]].concat());
+            let comments = self.format_comments(&[path, &[tag::ENUM_VALUE_TAG, index as i32]].concat());
             let options =
                 format_options(value.options.as_ref(), "google.protobuf.EnumValueOptions", |o| &o.uninterpreted_option);
             body.push_str(&format!(
@@ -181,22 +184,22 @@ impl Printer<'_> {
                 format_bracketed_options(&options)
             ));
         }
-        format!("{}{}", self.format_comments(path), block(&format!("enum {}", one.name()), &[body]))
+        format!("{}{}", self.format_comments(path), format_block(&format!("enum {}", one.name()), &[body]))
     }
 
     fn format_extensions(&self, extensions: &[FieldDescriptorProto]) -> String {
         let mut by_type: Vec<(&str, String)> = Vec::new();
         for field in extensions {
-            let text = self.field(field, &DescriptorProto::default(), &[]);
+            let text = self.format_field(field, &DescriptorProto::default(), &[]);
             match by_type.last_mut().filter(|(extended, _)| *extended == field.extendee()) {
                 Some((_, fields)) => fields.push_str(&text),
                 None => by_type.push((field.extendee(), text)),
             }
         }
-        by_type.into_iter().map(|(extended, fields)| block(&format!("extend {extended}"), &[fields])).collect()
+        by_type.into_iter().map(|(extended, fields)| format_block(&format!("extend {extended}"), &[fields])).collect()
     }
 
-    fn service(&self, service: &ServiceDescriptorProto, path: &[i32]) -> String {
+    fn format_service(&self, service: &ServiceDescriptorProto, path: &[i32]) -> String {
         let stream = |is_stream: bool| if is_stream { "stream " } else { "" };
         let mut methods = String::new();
         for (index, method) in service.method.iter().enumerate() {
@@ -215,7 +218,11 @@ impl Printer<'_> {
         }
         let options =
             option_lines(service.options.as_ref(), "google.protobuf.ServiceOptions", |o| &o.uninterpreted_option);
-        format!("{}{}", self.format_comments(path), block(&format!("service {}", service.name()), &[options, methods]))
+        format!(
+            "{}{}",
+            self.format_comments(path),
+            format_block(&format!("service {}", service.name()), &[options, methods])
+        )
     }
 
     fn format_comments(&self, path: &[i32]) -> String {
@@ -231,7 +238,7 @@ pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
 }
 
 /// Returns whether the field's type is the nested message with this name.
-pub(super) fn names(field: &FieldDescriptorProto, message: &str) -> bool {
+pub(super) fn refers_to_nested_message(field: &FieldDescriptorProto, message: &str) -> bool {
     field.type_name().rsplit('.').next() == Some(message)
 }
 
@@ -357,7 +364,7 @@ fn join_sections(parts: &[String]) -> String {
     parts.join("\n")
 }
 
-fn block(head: &str, parts: &[String]) -> String {
+fn format_block(head: &str, parts: &[String]) -> String {
     let parts: Vec<String> = parts.iter().map(|part| indent(part)).collect();
     match join_sections(&parts) {
         body if body.is_empty() => format!("{head} {{}}\n"),

@@ -46,8 +46,8 @@ fn printed_protobuf_schema_is_unchanged_when_parsed_and_printed_again() {
 #[test]
 fn protobuf_message_selected_by_indexes_round_trips_through_json() {
     let schema = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse");
-    assert_eq!(schema.indexes("B.D"), Some(vec![1, 1]));
-    assert_eq!(schema.indexes("E"), None);
+    assert_eq!(schema.message_indexes("B.D"), Some(vec![1, 1]));
+    assert_eq!(schema.message_indexes("E"), None);
     let bytes = schema.encode(&[1, 1], &json!({"z": "a"})).expect("fits");
     assert_eq!(bytes, [10, 1, b'a']);
     assert_eq!(schema.decode(&[1, 1], &bytes), Ok(json!({"z": "a"})));

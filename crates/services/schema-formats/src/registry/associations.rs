@@ -99,7 +99,7 @@ impl Association {
         self.string_field("subject")
     }
 
-    fn view(&self) -> Json {
+    fn to_response_json(&self) -> Json {
         let names = [
             "subject",
             "guid",
@@ -147,7 +147,7 @@ impl State {
             by.iter().all(|(name, value)| association.string_field(name) == *value)
                 && (kinds.is_empty() || kinds.iter().any(|kind| kind == association.string_field("associationType")))
         };
-        self.associations.values().filter(is_match).map(|association| association.view()).collect()
+        self.associations.values().filter(is_match).map(|association| association.to_response_json()).collect()
     }
 
     pub(super) fn associate(&self, new: &NewAssociation) -> Result<ChangePlan, RegistryError> {

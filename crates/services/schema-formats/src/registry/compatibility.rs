@@ -57,7 +57,7 @@ impl Level {
         Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
-    pub(super) fn unknown() -> RegistryError {
+    pub(super) fn unknown_level_error() -> RegistryError {
         let names = "none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive";
         RegistryError::new(42203, format!("Invalid compatibility level. Valid values are {names}"))
     }
@@ -81,18 +81,23 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if a reference no longer exists or the text cannot be parsed.
-    pub fn schema(&self, version: &Version) -> Result<Schema, RegistryError> {
-        self.parse(version.kind, &version.text, &version.references)
+    pub fn parse_version_schema(&self, version: &Version) -> Result<Schema, RegistryError> {
+        self.parse_schema(version.kind, &version.text, &version.references)
     }
 
     /// Parses a schema whose references are versions in this registry.
     ///
     /// # Errors
     /// Returns an error if the text is invalid or a reference is missing.
-    pub fn parse(&self, kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, RegistryError> {
+    pub fn parse_schema(
+        &self,
+        kind: SchemaType,
+        text: &str,
+        references: &[Reference],
+    ) -> Result<Schema, RegistryError> {
         let imports = self.resolve_imports(references)?;
         Schema::parse(kind, text, &imports).map_err(|reason| {
-            RegistryError::invalid(format!("Invalid schema of type {}, details: {reason}", kind.name()))
+            RegistryError::invalid_schema(format!("Invalid schema of type {}, details: {reason}", kind.name()))
         })
     }
 
@@ -104,8 +109,8 @@ impl State {
         schema: &Schema,
         metadata: Option<&Metadata>,
     ) -> Result<Option<Conflict>, RegistryError> {
-        let level = self.level(Some(subject));
-        let group = self.group(subject);
+        let level = self.compatibility_level(Some(subject));
+        let group = self.compatibility_group(subject);
         let group_of = |metadata: Option<&Metadata>| {
             group.as_ref().map(|group| metadata.and_then(|metadata| metadata.properties.get(group)).cloned())
         };
@@ -123,7 +128,7 @@ impl State {
         level: Level,
     ) -> Result<Option<Conflict>, RegistryError> {
         for version in versions.filter(|_| level != Level::None) {
-            let old = self.schema(version)?;
+            let old = self.parse_version_schema(version)?;
             let mut differences = Some(Vec::new());
             for roles in level.directions_to_check() {
                 let (reader, writer) =
@@ -172,7 +177,7 @@ impl Conflict {
 
     /// Returns the incompatibilities and the old schema in Confluent Schema Registry's format.
     #[must_use]
-    pub fn messages(&self) -> Vec<String> {
+    pub fn confluent_messages(&self) -> Vec<String> {
         let settings = format!("{{validateFields: 'false', compatibility: '{}'}}", self.level.name());
         let Some(differences) = &self.differences else { return vec![TYPE_MISMATCH_MESSAGE.to_owned(), settings] };
         let mut messages: Vec<String> = differences.iter().map(ToString::to_string).collect();

@@ -86,8 +86,10 @@ impl State {
 
     fn check_deletion(&self, name: &str) -> Result<(), RegistryError> {
         match self.mode(Some(name)) {
-            Mode::ReadOnly | Mode::ReadOnlyOverride => Err(RegistryError::mode(name, "is in read-only mode")),
-            Mode::Forward => Err(RegistryError::mode(name, "is in forward mode")),
+            Mode::ReadOnly | Mode::ReadOnlyOverride => {
+                Err(RegistryError::forbidden_by_mode(name, "is in read-only mode"))
+            }
+            Mode::Forward => Err(RegistryError::forbidden_by_mode(name, "is in forward mode")),
             Mode::ReadWrite | Mode::Import => Ok(()),
         }
     }
@@ -95,7 +97,7 @@ impl State {
     /// Rejects the deletion of a schema that another schema references. A soft-deleted schema must stay readable, so
     /// its references also block a permanent delete.
     fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), RegistryError> {
-        if self.referrers(version, permanent).is_empty() {
+        if self.referencing_schema_ids(version, permanent).is_empty() {
             return Ok(());
         }
         let key = format!("{{magic=1,keytype=SCHEMA,subject={},version={}}}", version.subject, version.version);

@@ -38,13 +38,13 @@ impl RegistryError {
         RegistryError::new(40403, "Schema not found")
     }
 
-    pub(super) fn invalid(reason: impl Into<String>) -> RegistryError {
+    pub(super) fn invalid_schema(reason: impl Into<String>) -> RegistryError {
         RegistryError::new(42201, reason)
     }
 
     /// Creates the error for an operation that the subject's mode forbids. `detail` completes the sentence, as in
     /// `is in read-only mode`.
-    pub(super) fn mode(name: &str, detail: &str) -> RegistryError {
+    pub(super) fn forbidden_by_mode(name: &str, detail: &str) -> RegistryError {
         let context = subject::display_context(subject::context_of(name));
         RegistryError::new(42205, format!("Subject {name} in context {context} {detail}"))
     }

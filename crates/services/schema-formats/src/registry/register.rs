@@ -78,10 +78,15 @@ pub struct CanonicalSchema {
 
 impl State {
     /// Parses a request's schema into the form that the subject stores.
-    fn read(&self, name: &str, new: &NewSchema, normalize: bool) -> Result<CanonicalSchema, RegistryError> {
+    fn canonicalize_schema(
+        &self,
+        name: &str,
+        new: &NewSchema,
+        normalize: bool,
+    ) -> Result<CanonicalSchema, RegistryError> {
         let kind = new.kind.as_deref().unwrap_or("AVRO");
         let kind = SchemaType::from_name(&kind.to_ascii_uppercase())
-            .ok_or_else(|| RegistryError::invalid(format!("Invalid schema type {kind}")))?;
+            .ok_or_else(|| RegistryError::invalid_schema(format!("Invalid schema type {kind}")))?;
         let mut references = new.references.clone();
         for reference in references.iter_mut().filter(|reference| reference.version == -1) {
             let named = subject::qualify(subject::context_of(name), &reference.subject);
@@ -89,14 +94,14 @@ impl State {
                 reference.version = latest.version;
             }
         }
-        let schema = self.parse(kind, &new.text, &references)?;
+        let schema = self.parse_schema(kind, &new.text, &references)?;
         let text = if normalize || self.should_normalize(name) { schema.normalized_text() } else { schema.text() };
         let metadata = self.merged_metadata(name, new.metadata.as_ref());
         Ok(CanonicalSchema { kind, schema, text, references, metadata })
     }
 
     /// Returns the newest identical version. Metadata is compared only if the request has any.
-    fn find(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
+    fn find_identical_version(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
         let is_match = |version: &&Arc<Version>| {
             (deleted_too || !version.is_deleted)
                 && version.kind == target.kind
@@ -115,7 +120,8 @@ impl State {
                 && version.kind == target.kind
                 && version.references == target.references
                 && (target.metadata.is_none() || version.metadata == target.metadata)
-                && (version.text == normalized || self.schema(version).is_ok_and(|schema| schema.text() == target.text))
+                && (version.text == normalized
+                    || self.parse_version_schema(version).is_ok_and(|schema| schema.text() == target.text))
         };
         self.versions(name).rev().find(is_equivalent)
     }
@@ -129,16 +135,18 @@ impl State {
         };
         if new.text.trim().is_empty() {
             let latest = self.live_versions(&name).next_back();
-            return latest.map(|version| found(version, false)).ok_or_else(|| RegistryError::invalid("Empty schema"));
+            return latest
+                .map(|version| found(version, false))
+                .ok_or_else(|| RegistryError::invalid_schema("Empty schema"));
         }
-        let mut schema = self.read(&name, new, normalize)?;
+        let mut schema = self.canonicalize_schema(&name, new, normalize)?;
         if let Some(version) = new.version.filter(|_| mode != Mode::Import) {
             let mut metadata = schema.metadata.take().unwrap_or_default();
             metadata.properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
             schema.metadata = Some(metadata);
         }
         if new.id.is_none() || mode != Mode::Import {
-            if let Some(version) = self.find(&name, &schema, false) {
+            if let Some(version) = self.find_identical_version(&name, &schema, false) {
                 return Ok(found(version, false));
             }
             if let Some(version) = self.find_equivalent(&name, &schema, false) {
@@ -147,36 +155,36 @@ impl State {
         }
         match (mode, new.id) {
             (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => {
-                return Err(RegistryError::mode(&name, "is in read-only mode"));
+                return Err(RegistryError::forbidden_by_mode(&name, "is in read-only mode"));
             }
-            (Mode::Forward, _) => return Err(RegistryError::mode(&name, "is in forward mode")),
-            (Mode::ReadWrite, Some(_)) => return Err(RegistryError::mode(&name, "is not in import mode")),
-            (Mode::Import, None) => return Err(RegistryError::mode(&name, "is not in read-write mode")),
+            (Mode::Forward, _) => return Err(RegistryError::forbidden_by_mode(&name, "is in forward mode")),
+            (Mode::ReadWrite, Some(_)) => return Err(RegistryError::forbidden_by_mode(&name, "is not in import mode")),
+            (Mode::Import, None) => return Err(RegistryError::forbidden_by_mode(&name, "is not in read-write mode")),
             (Mode::ReadWrite, None) | (Mode::Import, Some(_)) => {}
         }
         let highest = self.versions(&name).next_back().map_or(0, |version| version.version);
         if mode != Mode::Import {
             if new.version.is_some_and(|version| version != highest + 1) {
-                return Err(RegistryError::invalid("Version is not one more than previous version"));
+                return Err(RegistryError::invalid_schema("Version is not one more than previous version"));
             }
-            self.check(&name, &schema)?;
+            self.check_compatibility(&name, &schema)?;
         }
         let version = new.version.unwrap_or(highest + 1);
-        self.add(&name, schema, version, new.id)
+        self.records_for_new_version(&name, schema, version, new.id)
     }
 
-    fn check(&self, name: &str, schema: &CanonicalSchema) -> Result<(), RegistryError> {
+    fn check_compatibility(&self, name: &str, schema: &CanonicalSchema) -> Result<(), RegistryError> {
         let Some(conflict) = self.first_conflict(name, &schema.schema, schema.metadata.as_ref())? else {
             return Ok(());
         };
-        let reasons = conflict.messages().join(", ");
+        let reasons = conflict.confluent_messages().join(", ");
         let message = "Schema being registered is incompatible with an earlier schema for subject";
         Err(RegistryError::new(40901, format!("{message} \"{name}\", details: [{reasons}]")))
     }
 
     /// Returns the records that add a new version. If an identical version is soft-deleted, the records also delete
     /// that version permanently.
-    fn add(
+    fn records_for_new_version(
         &self,
         name: &str,
         schema: CanonicalSchema,
@@ -200,7 +208,9 @@ impl State {
             let key = Key::Context { context: context.to_owned() };
             records.push(key.to_record(&json!({"tenant": TENANT, "context": context})));
         }
-        if let Some(old) = self.find(name, &schema, true).filter(|old| old.is_deleted && old.version != version) {
+        if let Some(old) =
+            self.find_identical_version(name, &schema, true).filter(|old| old.is_deleted && old.version != version)
+        {
             records.push(Key::Schema { subject: name.to_owned(), version: old.version }.tombstone());
         }
         let version = Version {
@@ -234,9 +244,10 @@ impl State {
         if !self.versions(&name).any(|version| deleted_too || !version.is_deleted) {
             return Err(RegistryError::subject_not_found(&name));
         }
-        let schema = self.read(&name, new, normalize)?;
-        let found =
-            self.find(&name, &schema, deleted_too).or_else(|| self.find_equivalent(&name, &schema, deleted_too));
+        let schema = self.canonicalize_schema(&name, new, normalize)?;
+        let found = self
+            .find_identical_version(&name, &schema, deleted_too)
+            .or_else(|| self.find_equivalent(&name, &schema, deleted_too));
         let found = found.ok_or_else(RegistryError::schema_not_found)?;
         let mut json = register_response(found, false);
         if let Some(json) = json.as_object_mut() {
@@ -258,7 +269,7 @@ impl State {
         normalize: bool,
     ) -> Result<Option<Conflict>, RegistryError> {
         let name = self.resolve_alias(name);
-        let schema = self.read(&name, new, normalize)?;
+        let schema = self.canonicalize_schema(&name, new, normalize)?;
         let version = match which {
             None => return self.first_conflict(&name, &schema.schema, schema.metadata.as_ref()),
             Some(VersionSelector::Latest) => self.live_versions(&name).next_back(),
@@ -267,13 +278,13 @@ impl State {
                 Some(found.ok_or_else(|| RegistryError::version_not_found(number))?)
             }
         };
-        self.find_conflict_in(&schema.schema, version.into_iter(), self.level(Some(&name)))
+        self.find_conflict_in(&schema.schema, version.into_iter(), self.compatibility_level(Some(&name)))
     }
 }
 
 /// Returns the response to a registration.
 fn register_response(version: &Version, with_time: bool) -> Json {
-    let mut json = super::view::json(version, with_time);
+    let mut json = super::view::version_to_json(version, with_time);
     if let Some(json) = json.as_object_mut() {
         json.shift_remove("subject");
     }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 /// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
 /// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
-const NAMES: [&str; 6] =
+const CONFIG_NAMES: [&str; 6] =
     ["alias", "normalize", "compatibilityLevel", "compatibilityGroup", "defaultMetadata", "overrideMetadata"];
-const LEVEL: &str = "compatibilityLevel";
+const COMPATIBILITY_LEVEL_CONFIG: &str = "compatibilityLevel";
 
 /// The changes that a subject allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,25 +59,25 @@ impl Config {
     /// Parses configs as stored in the topic.
     pub(super) fn from_stored(value: &Json) -> Config {
         let known = |name: &&str| value.get(*name).filter(|value| !value.is_null()).cloned();
-        Config(NAMES.iter().filter_map(|name| Some(((*name).to_owned(), known(name)?))).collect())
+        Config(CONFIG_NAMES.iter().filter_map(|name| Some(((*name).to_owned(), known(name)?))).collect())
     }
 
     fn string_field(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str()
     }
 
-    pub(super) fn level(&self) -> Option<Level> {
-        self.string_field(LEVEL).and_then(Level::parse)
+    pub(super) fn compatibility_level(&self) -> Option<Level> {
+        self.string_field(COMPATIBILITY_LEVEL_CONFIG).and_then(Level::parse)
     }
 
-    pub(super) fn group(&self) -> Option<&str> {
+    pub(super) fn compatibility_group(&self) -> Option<&str> {
         self.string_field("compatibilityGroup")
     }
 
     /// Formats the configs for an update response, where `compatibilityLevel` is named `compatibility`.
     fn to_update_response(&self) -> Json {
         let rename = |(name, value): (&String, &Json)| {
-            (if name == LEVEL { "compatibility".to_owned() } else { name.clone() }, value.clone())
+            (if name == COMPATIBILITY_LEVEL_CONFIG { "compatibility".to_owned() } else { name.clone() }, value.clone())
         };
         Json::Object(self.0.iter().map(rename).collect())
     }
@@ -100,12 +100,12 @@ impl State {
 
     /// Returns the effective compatibility level of a subject.
     #[must_use]
-    pub fn level(&self, subject: Option<&str>) -> Level {
-        self.effective_config(subject, Config::level).unwrap_or(Level::Backward)
+    pub fn compatibility_level(&self, subject: Option<&str>) -> Level {
+        self.effective_config(subject, Config::compatibility_level).unwrap_or(Level::Backward)
     }
 
-    pub(super) fn group(&self, subject: &str) -> Option<String> {
-        self.effective_config(Some(subject), |config| config.group().map(str::to_owned))
+    pub(super) fn compatibility_group(&self, subject: &str) -> Option<String> {
+        self.effective_config(Some(subject), |config| config.compatibility_group().map(str::to_owned))
     }
 
     pub(super) fn should_normalize(&self, subject: &str) -> bool {
@@ -154,7 +154,7 @@ impl State {
         let specific = self.configs.get(subject.unwrap_or_default());
         let Some(name) = subject.filter(|_| specific.is_none() && !default_to_global) else {
             let mut config = specific.map(|config| config.0.clone()).unwrap_or_default();
-            config.entry(LEVEL).or_insert_with(|| json!(self.level(subject).name()));
+            config.entry(COMPATIBILITY_LEVEL_CONFIG).or_insert_with(|| json!(self.compatibility_level(subject).name()));
             return Ok(Json::Object(config));
         };
         let reason = format!("Subject '{name}' does not have subject-level compatibility configured");
@@ -181,12 +181,14 @@ impl State {
     ) -> Result<ChangePlan, RegistryError> {
         let mut config = self.configs.get(subject.unwrap_or_default()).map(|known| known.0.clone()).unwrap_or_default();
         for (name, value) in updates {
-            let name = if name == "compatibility" { LEVEL } else { name.as_str() };
-            if !NAMES.contains(&name) || value.is_null() {
+            let name = if name == "compatibility" { COMPATIBILITY_LEVEL_CONFIG } else { name.as_str() };
+            if !CONFIG_NAMES.contains(&name) || value.is_null() {
                 continue;
             }
             let value = match name {
-                LEVEL => json!(value.as_str().and_then(Level::parse).ok_or_else(Level::unknown)?.name()),
+                COMPATIBILITY_LEVEL_CONFIG => {
+                    json!(value.as_str().and_then(Level::parse).ok_or_else(Level::unknown_level_error)?.name())
+                }
                 "normalize" => json!(value.as_bool().unwrap_or(false)),
                 _ => value.clone(),
             };
@@ -204,7 +206,7 @@ impl State {
             (known, _) => known.map(Arc::clone).unwrap_or_default(),
         };
         let mut reply = known.0.clone();
-        reply.entry(LEVEL).or_insert_with(|| json!(self.level(subject).name()));
+        reply.entry(COMPATIBILITY_LEVEL_CONFIG).or_insert_with(|| json!(self.compatibility_level(subject).name()));
         let record = Key::Config { subject: subject.map(str::to_owned) }.tombstone();
         Ok(ChangePlan { records: vec![record], response: Json::Object(reply) })
     }

@@ -128,7 +128,7 @@ impl State {
         let Some(key) = Key::parse(key) else { return };
         let value: Option<Json> = value.and_then(|value| serde_json::from_slice(value).ok());
         match (key, value) {
-            (Key::Schema { subject, version }, None) => self.remove(&subject, version),
+            (Key::Schema { subject, version }, None) => self.remove_version(&subject, version),
             (Key::Schema { subject, version }, Some(value)) => {
                 if let Some(version) = read_version(subject, version, &value, written) {
                     self.put_version(version);
@@ -154,7 +154,7 @@ impl State {
             }
             (Key::ClearSubject { subject }, Some(_)) => {
                 let versions: Vec<i32> = self.versions(&subject).map(|version| version.version).collect();
-                versions.into_iter().for_each(|version| self.remove(&subject, version));
+                versions.into_iter().for_each(|version| self.remove_version(&subject, version));
             }
             (Key::Context { context }, Some(_)) => drop(self.contexts.insert(Arc::from(context))),
             (Key::Context { context }, None) => drop(self.contexts.remove(&*context)),
@@ -192,7 +192,7 @@ impl State {
         if id_in_use {
             return;
         }
-        self.remove(&version_key.0, version_key.1);
+        self.remove_version(&version_key.0, version_key.1);
         let highest = self.max_ids.get(&context).copied().unwrap_or(0).max(version.id);
         self.max_ids.insert(Arc::clone(&context), highest);
         self.ids.entry((Arc::clone(&context), version.id)).or_default().insert(version_key.clone());
@@ -202,7 +202,7 @@ impl State {
         self.subjects.entry(version_key.0).or_default().insert(version_key.1, Arc::new(version));
     }
 
-    fn remove(&mut self, subject: &str, version: i32) {
+    fn remove_version(&mut self, subject: &str, version: i32) {
         let Some(versions) = self.subjects.get_mut(subject) else { return };
         let Some(removed) = versions.remove(&version) else { return };
         if versions.is_empty() {
@@ -288,7 +288,7 @@ impl State {
             let version_key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
             let version = self.version_at(&version_key).ok_or_else(|| {
                 let Reference { name, subject, version } = reference;
-                RegistryError::invalid(format!(
+                RegistryError::invalid_schema(format!(
                     "No schema reference found for subject \"{subject}\" and version {version} ({name})"
                 ))
             })?;
@@ -296,7 +296,7 @@ impl State {
                 found.push(Import { name: reference.name.clone(), text: version.text.clone() });
             } else if seen.insert(version_key) {
                 if seen.len() > MAX_IMPORTS {
-                    return Err(RegistryError::invalid(format!(
+                    return Err(RegistryError::invalid_schema(format!(
                         "the schema references more than {MAX_IMPORTS} other schemas"
                     )));
                 }

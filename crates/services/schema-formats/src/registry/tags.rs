@@ -7,10 +7,10 @@ use crate::schema::SchemaType;
 use serde_json::{Map, Value as Json};
 
 /// The attribute that Confluent's clients read.
-const TAGS: &str = "confluent:tags";
+const TAGS_ATTRIBUTE: &str = "confluent:tags";
 
 impl State {
-    pub(super) fn tag(
+    pub(super) fn update_tags(
         &self,
         name: &str,
         which: VersionSelector,
@@ -22,17 +22,17 @@ impl State {
                 "inline tags are supported only in Avro schemas, not {}: put them in the metadata",
                 version.kind.name()
             );
-            return Err(RegistryError::invalid(message));
+            return Err(RegistryError::invalid_schema(message));
         }
-        let unreadable = |error: serde_json::Error| RegistryError::invalid(error.to_string());
+        let unreadable = |error: serde_json::Error| RegistryError::invalid_schema(error.to_string());
         let mut json: Json = serde_json::from_str(&version.text).map_err(unreadable)?;
         for (list, is_added) in [("tagsToRemove", false), ("tagsToAdd", true)] {
             for change in request.get(list).and_then(Json::as_array).into_iter().flatten() {
                 let path = change.pointer("/schemaEntity/entityPath").and_then(Json::as_str).unwrap_or_default();
-                let entity = find(&mut json, "", path)
-                    .ok_or_else(|| RegistryError::invalid(format!("path '{path}' not found in the schema")))?;
+                let entity = find_record_or_field(&mut json, "", path)
+                    .ok_or_else(|| RegistryError::invalid_schema(format!("path '{path}' not found in the schema")))?;
                 let tags = change.get("tags").and_then(Json::as_array).cloned().unwrap_or_default();
-                set(entity, &tags, is_added);
+                add_or_remove_tags(entity, &tags, is_added);
             }
         }
         let next = self.versions(&version.subject).next_back().map_or(1, |last| last.version + 1);
@@ -50,22 +50,22 @@ impl State {
     }
 }
 
-fn set(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
-    let mut known = entity.get(TAGS).and_then(Json::as_array).cloned().unwrap_or_default();
+fn add_or_remove_tags(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
+    let mut known = entity.get(TAGS_ATTRIBUTE).and_then(Json::as_array).cloned().unwrap_or_default();
     known.retain(|tag| !tags.contains(tag));
     if is_added {
         known.extend(tags.iter().cloned());
     }
     match known.is_empty() {
-        true => drop(entity.shift_remove(TAGS)),
-        false => drop(entity.insert(TAGS.to_owned(), Json::Array(known))),
+        true => drop(entity.shift_remove(TAGS_ATTRIBUTE)),
+        false => drop(entity.insert(TAGS_ATTRIBUTE.to_owned(), Json::Array(known))),
     }
 }
 
 /// Finds the record or field at a path such as `ns.Order.total`.
-fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<String, Json>> {
+fn find_record_or_field<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<String, Json>> {
     match json {
-        Json::Array(branches) => branches.iter_mut().find_map(|branch| find(branch, space, path)),
+        Json::Array(branches) => branches.iter_mut().find_map(|branch| find_record_or_field(branch, space, path)),
         Json::Object(object) => {
             let text = |name: &str| object.get(name).and_then(Json::as_str).unwrap_or_default().to_owned();
             let (name, own_space) = (text("name"), text("namespace"));
@@ -76,8 +76,11 @@ fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<S
             }
             let field_name = path.strip_prefix(&full).and_then(|rest| rest.strip_prefix('.')).map(str::to_owned);
             for inner in ["items", "values", "type"] {
-                if object.get(inner).is_some_and(|inner| find(&mut inner.clone(), &space, path).is_some()) {
-                    return find(object.get_mut(inner)?, &space, path);
+                if object
+                    .get(inner)
+                    .is_some_and(|inner| find_record_or_field(&mut inner.clone(), &space, path).is_some())
+                {
+                    return find_record_or_field(object.get_mut(inner)?, &space, path);
                 }
             }
             let fields = object.get_mut("fields")?.as_array_mut()?;
@@ -87,8 +90,11 @@ fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<S
                 if is_match {
                     return field.as_object_mut();
                 }
-                if field.get("type").is_some_and(|inner| find(&mut inner.clone(), &space, path).is_some()) {
-                    return find(field.get_mut("type")?, &space, path);
+                if field
+                    .get("type")
+                    .is_some_and(|inner| find_record_or_field(&mut inner.clone(), &space, path).is_some())
+                {
+                    return find_record_or_field(field.get_mut("type")?, &space, path);
                 }
             }
             None

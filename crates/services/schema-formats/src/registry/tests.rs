@@ -6,7 +6,7 @@ use crate::data::Reader;
 use serde_json::{Value as Json, json};
 use types::Timestamp;
 
-fn rows(text: &'static str) -> impl Iterator<Item = Json> {
+fn parse_json_lines(text: &'static str) -> impl Iterator<Item = Json> {
     text.lines().map(|line| serde_json::from_str(line).expect("each line should be JSON"))
 }
 
@@ -65,7 +65,7 @@ fn records_from_all_clients_decode_with_their_schema() {
         let hex = hex.as_str().unwrap_or_default();
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
     };
-    for row in rows(include_str!("../../testdata/wire.jsonl")) {
+    for row in parse_json_lines(include_str!("../../testdata/wire.jsonl")) {
         let mut state = State::default();
         let (kind, text) = (
             row["kind"].as_str().expect("`kind` should be a string"),
@@ -92,7 +92,7 @@ fn records_from_all_clients_decode_with_their_schema() {
 fn compatibility_levels_match_confluent_registry() {
     let base = state_with_imports();
     let mut mismatches = Vec::new();
-    for row in rows(include_str!("../../testdata/matrix.jsonl")) {
+    for row in parse_json_lines(include_str!("../../testdata/matrix.jsonl")) {
         for (list, expected) in [("passes", true), ("refused", false)] {
             for mode in row[list].as_array().expect("modes").iter().filter_map(Json::as_str) {
                 let mut state = base.clone();
@@ -121,7 +121,7 @@ fn compatibility_levels_match_confluent_registry() {
 #[test]
 fn json_and_protobuf_error_types_match_confluent_registry() {
     let mut mismatches = Vec::new();
-    for row in rows(include_str!("../../testdata/pairs.jsonl")) {
+    for row in parse_json_lines(include_str!("../../testdata/pairs.jsonl")) {
         let text = |json: &Json| match (row["type"].as_str(), json) {
             (Some("PROTOBUF"), Json::String(text)) => text.clone(),
             _ => json.to_string(),
@@ -138,7 +138,7 @@ fn json_and_protobuf_error_types_match_confluent_registry() {
         );
         let conflict =
             state.test_compatibility("s", None, &new(&row["new"]), false).expect("both schemas should parse");
-        let reasons = conflict.map(|conflict| conflict.messages()).unwrap_or_default();
+        let reasons = conflict.map(|conflict| conflict.confluent_messages()).unwrap_or_default();
         let is_right = match row["reason"].as_str() {
             None => reasons.is_empty(),
             Some(reason) => reasons.iter().any(|text| text.contains(reason)),

@@ -103,7 +103,7 @@ impl Serialize for VersionResponse<'_> {
 }
 
 /// Converts a version to JSON.
-pub(super) fn json(version: &Version, include_timestamp: bool) -> Json {
+pub(super) fn version_to_json(version: &Version, include_timestamp: bool) -> Json {
     to_json_value(&VersionResponse { version, text: &version.text, omitted_fields: &[], include_timestamp })
 }
 
@@ -143,7 +143,7 @@ impl State {
             selected
         };
         let subjects = self.subjects.keys().filter(|subject| selection.matches_subject(subject));
-        Json::Array(selection.page(subjects.flat_map(versions).map(|version| json(version, true))))
+        Json::Array(selection.page(subjects.flat_map(versions).map(|version| version_to_json(version, true))))
     }
 
     /// Returns a subject's version numbers.
@@ -226,7 +226,7 @@ impl State {
         if format == Format::Stored {
             return Ok(Cow::Borrowed(&version.text));
         }
-        Ok(match (self.schema(version)?, format) {
+        Ok(match (self.parse_version_schema(version)?, format) {
             (Schema::Avro(schema), Format::Resolved) => Cow::Owned(schema.to_resolved_text()),
             (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.to_base64_descriptor()),
             _ => Cow::Borrowed(&version.text),
@@ -257,7 +257,7 @@ impl State {
 
     /// Returns whether a subject has a non-deleted version with this ID.
     #[must_use]
-    pub fn has(&self, subject: &str, id: i32) -> bool {
+    pub fn subject_has_id(&self, subject: &str, id: i32) -> bool {
         let mut versions = self.versions_with_id(subject::context_of(subject), id);
         versions.any(|version| !version.is_deleted && version.subject == subject)
     }
@@ -346,7 +346,7 @@ impl State {
 
     /// Returns the IDs of the schemas that reference a version.
     #[must_use]
-    pub fn referrers(&self, version: &Version, deleted_too: bool) -> Vec<i32> {
+    pub fn referencing_schema_ids(&self, version: &Version, deleted_too: bool) -> Vec<i32> {
         let refers = |other: &&Arc<Version>| {
             (deleted_too || !other.is_deleted)
                 && other.references.iter().any(|reference| {

@@ -41,32 +41,32 @@ impl RequiredPermission {
         RequiredPermission::new(Operation::Alter, AclResource::Cluster)
     }
 
-    fn on_subject_topic(operation: Operation, subject: &str) -> RequiredPermission {
+    fn for_subject_topic(operation: Operation, subject: &str) -> RequiredPermission {
         RequiredPermission::new(operation, AclResource::Topic(topic_of(subject).to_owned()))
     }
 
     /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
-    pub fn on_subject(state: &State, operation: Operation, name: &str) -> Vec<RequiredPermission> {
+    pub fn for_subject(state: &State, operation: Operation, name: &str) -> Vec<RequiredPermission> {
         // The subject that an alias points to can itself be an alias. Requests that tag or delete a version follow both
         // aliases, so require the permission on both targets.
         let target = state.resolve_alias(name);
         let subjects = BTreeSet::from([state.resolve_alias(&target), target]);
-        subjects.iter().map(|subject| RequiredPermission::on_subject_topic(operation, subject)).collect()
+        subjects.iter().map(|subject| RequiredPermission::for_subject_topic(operation, subject)).collect()
     }
 
     /// Returns the permissions to read the schema with `id` and all schemas that it references.
     #[must_use]
-    pub fn on_resolved_schema(state: &State, id: i32) -> Vec<RequiredPermission> {
+    pub fn for_schema_subjects(state: &State, id: i32) -> Vec<RequiredPermission> {
         let referenced =
             state.schema_by_id(id, None).into_iter().flat_map(|version| state.referenced_subjects(version));
-        let referenced = referenced.map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, &subject));
-        RequiredPermission::on_any_subject(&state.subjects_with_id(id, None)).into_iter().chain(referenced).collect()
+        let referenced = referenced.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject));
+        RequiredPermission::for_any_subject(&state.subjects_with_id(id, None)).into_iter().chain(referenced).collect()
     }
 
     /// Returns the permission to read a schema that `subjects` share, or `None` if no subject has it.
     #[must_use]
-    pub fn on_any_subject(subjects: &BTreeSet<String>) -> Option<RequiredPermission> {
+    pub fn for_any_subject(subjects: &BTreeSet<String>) -> Option<RequiredPermission> {
         let topics = subjects.iter().map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
         let any_of: Vec<AclResource> = topics.take(MAX_SUBJECTS_CHECKED).collect();
         (!any_of.is_empty()).then_some(RequiredPermission { operation: Operation::Describe, any_of })
@@ -75,13 +75,13 @@ impl RequiredPermission {
     /// Returns the permissions that the method, path and query require. Does not read the body.
     #[must_use]
     pub fn for_path(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
-        route(state, request, |target, path| target.for_path(path))
+        permissions_for_route(state, request, |target, path| target.for_path(path))
     }
 
     /// Returns the further permissions that the body requires. Parses its JSON, but not the schema in it.
     #[must_use]
     pub fn for_body(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
-        route(state, request, |target, path| target.for_body(path))
+        permissions_for_route(state, request, |target, path| target.for_body(path))
     }
 }
 
@@ -94,7 +94,7 @@ struct AuthorizationTarget<'a> {
 
 /// Strips any `/contexts/{context}` prefix from the path and calls `needed` with the remainder. A request for an
 /// unknown endpoint needs no permission, because its only result is an error.
-fn route(
+fn permissions_for_route(
     state: &State,
     request: &Request<'_>,
     needed: impl Fn(&AuthorizationTarget<'_>, &[&str]) -> Vec<RequiredPermission>,
@@ -115,7 +115,7 @@ impl AuthorizationTarget<'_> {
 
     fn for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
         let state = self.state;
-        let on = |operation, subject: &str| RequiredPermission::on_subject(state, operation, &self.qualify(subject));
+        let on = |operation, subject: &str| RequiredPermission::for_subject(state, operation, &self.qualify(subject));
         let describe = |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
         let mut needed = match (self.request.method, path) {
             ("POST", ["subjects", subject, "versions", ..]) => on(Operation::Write, subject),
@@ -124,18 +124,18 @@ impl AuthorizationTarget<'_> {
                 on(Operation::Describe, subject)
             }
             ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
-                vec![RequiredPermission::on_subject_topic(Operation::Describe, subject)]
+                vec![RequiredPermission::for_subject_topic(Operation::Describe, subject)]
             }
             (_, ["config" | "mode", subject]) if !is_context(subject) => {
-                vec![RequiredPermission::on_subject_topic(Operation::AlterConfigs, subject)]
+                vec![RequiredPermission::for_subject_topic(Operation::AlterConfigs, subject)]
             }
             ("GET", ["associations", "resources", _, topic]) => describe(AclResource::Topic((*topic).to_owned())),
             ("GET", ["schemas", "ids", id, ..]) => {
                 let subjects = id.parse().map(|id| state.subjects_with_id(id, self.id_lookup_subject().as_deref()));
-                RequiredPermission::on_any_subject(&subjects.unwrap_or_default()).into_iter().collect()
+                RequiredPermission::for_any_subject(&subjects.unwrap_or_default()).into_iter().collect()
             }
             ("GET", ["schemas", "guids", guid, ..]) => {
-                RequiredPermission::on_any_subject(&state.subjects_with_guid(guid)).into_iter().collect()
+                RequiredPermission::for_any_subject(&state.subjects_with_guid(guid)).into_iter().collect()
             }
             ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => describe(AclResource::Cluster),
             ("GET", _) => Vec::new(),
@@ -146,7 +146,7 @@ impl AuthorizationTarget<'_> {
         if self.request.query("format") == Some("resolved") {
             let subjects =
                 self.returned_versions(path).into_iter().flat_map(|version| state.referenced_subjects(version));
-            needed.extend(subjects.map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, &subject)));
+            needed.extend(subjects.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject)));
         }
         needed
     }
@@ -196,7 +196,7 @@ impl AuthorizationTarget<'_> {
                 needed.extend(
                     referenced
                         .into_iter()
-                        .map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, subject)),
+                        .map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, subject)),
                 );
                 needed
             }

@@ -4,11 +4,11 @@ use crate::registry::RegistryError;
 use crate::text::percent_decode;
 use serde_json::{Map, Value as Json, json};
 
-pub(super) const V1: &str = "application/vnd.schemaregistry.v1+json";
+pub(super) const V1_MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 pub(super) const UNVERSIONED_MEDIA_TYPE: &str = "application/vnd.schemaregistry+json";
-pub(super) const JSON: &str = "application/json";
+pub(super) const JSON_MEDIA_TYPE: &str = "application/json";
 /// The accepted and produced content types.
-const TYPES: [&str; 3] = [V1, UNVERSIONED_MEDIA_TYPE, JSON];
+const SUPPORTED_MEDIA_TYPES: [&str; 3] = [V1_MEDIA_TYPE, UNVERSIONED_MEDIA_TYPE, JSON_MEDIA_TYPE];
 
 /// A raw HTTP request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,9 +70,10 @@ pub(super) struct ParsedRequest<'a> {
 impl<'a> ParsedRequest<'a> {
     pub(super) fn read(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
-        let content_type = accepted(accept).ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
+        let content_type =
+            negotiate_content_type(accept).ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
         let sent = request.content_type.map(strip_media_params).filter(|sent| !sent.is_empty());
-        if !request.body.is_empty() && sent.is_some_and(|sent| !TYPES.contains(&sent)) {
+        if !request.body.is_empty() && sent.is_some_and(|sent| !SUPPORTED_MEDIA_TYPES.contains(&sent)) {
             return Err(Response::from_error(
                 content_type,
                 &RegistryError::new(415, "HTTP 415 Unsupported Media Type"),
@@ -91,12 +92,12 @@ impl<'a> ParsedRequest<'a> {
         })
     }
 
-    pub(super) fn queries(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn query_values(&self, name: &str) -> impl Iterator<Item = &str> {
         self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     pub(super) fn query(&self, name: &str) -> Option<&str> {
-        self.queries(name).next().filter(|value| !value.is_empty())
+        self.query_values(name).next().filter(|value| !value.is_empty())
     }
 
     /// Returns whether a parameter is `true`, ignoring case, because Python clients send `True`.
@@ -124,7 +125,7 @@ impl<'a> ParsedRequest<'a> {
             .map_err(|error| RegistryError::new(400, format!("the request body is not valid JSON: {error}")))
     }
 
-    pub(super) fn object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
+    pub(super) fn body_as_object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
         match self.body(description)? {
             Json::Object(object) => Ok(object),
             other => Err(RegistryError::new(400, format!("the request body must be a JSON object, not {other}"))),
@@ -144,9 +145,9 @@ fn strip_media_params(media: &str) -> &str {
 }
 
 /// Returns the first supported content type in an `Accept` header.
-fn accepted(accept: &str) -> Option<&'static str> {
+fn negotiate_content_type(accept: &str) -> Option<&'static str> {
     accept.split(',').map(strip_media_params).find_map(|media| match media {
-        "*/*" | "application/*" => Some(V1),
-        _ => TYPES.into_iter().find(|known| *known == media),
+        "*/*" | "application/*" => Some(V1_MEDIA_TYPE),
+        _ => SUPPORTED_MEDIA_TYPES.into_iter().find(|known| *known == media),
     })
 }

@@ -1,7 +1,7 @@
 //! Writes changes in consecutive transactions. The first write takes over the transactional ID, which fences all other
 //! registries. A fenced registry takes the ID back, reads what it missed, and reevaluates its changes.
 
-use crate::topic::{TOPIC, Topic};
+use crate::topic::{SCHEMAS_TOPIC, Topic};
 use client::{Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use schema_formats::registry::{Change, Record, RegistryError, State};
 use serde_json::Value as Json;
@@ -79,7 +79,8 @@ impl Writer {
             self.producer = None;
             if Instant::now() >= deadline {
                 self.in_doubt_commit = None;
-                let error = RegistryError::new(50001, format!("failed to write the change to {TOPIC}: {reason}"));
+                let error =
+                    RegistryError::new(50001, format!("failed to write the change to {SCHEMAS_TOPIC}: {reason}"));
                 return vec![Err(error); changes.len()];
             }
             tracing::debug!(reason, "retrying schema registry changes");
@@ -102,7 +103,7 @@ impl Writer {
         }
         self.topic.catch_up().await.map_err(|err| err.message)?;
         if let Some((offset, replies)) = self.in_doubt_commit.take()
-            && self.topic.has(offset)
+            && self.topic.is_offset_committed(offset)
         {
             return Ok(replies);
         }
@@ -110,14 +111,14 @@ impl Writer {
         if records.is_empty() {
             return Ok(replies);
         }
-        let last = self.write(&records, &replies).await.map_err(|error| error.to_string())?;
+        let last = self.write_in_transaction(&records, &replies).await.map_err(|error| error.to_string())?;
         self.topic.wait_for_offset(last + 1).await.map_err(|err| err.message)?;
         self.in_doubt_commit = None;
         Ok(replies)
     }
 
     /// Writes records in one transaction and returns the last offset.
-    async fn write(&mut self, records: &[Record], replies: &[ChangeResult]) -> Result<i64, Error> {
+    async fn write_in_transaction(&mut self, records: &[Record], replies: &[ChangeResult]) -> Result<i64, Error> {
         let producer = self.producer.as_ref().expect("the producer should be initialized before writing");
         producer.begin_transaction()?;
         let mut last = None;
@@ -129,7 +130,7 @@ impl Writer {
                 timestamp_ms: now().0,
                 ..ProducerRecord::default()
             };
-            last = Some(producer.send(TOPIC, &record).await?);
+            last = Some(producer.send(SCHEMAS_TOPIC, &record).await?);
         }
         producer.flush().await?;
         let last = last.expect("there should be at least one record").wait().await?.offset;

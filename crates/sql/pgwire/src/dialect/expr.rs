@@ -2,9 +2,9 @@
 
 use super::functions::compile_scalar_call;
 use super::names::resolve_type;
-use super::scalar::{arithmetic_result_type, eval_arithmetic, is_test, matches_like, test};
+use super::scalar::{arithmetic_result_type, eval_arithmetic, eval_predicate, is_test, matches_like};
 use super::select::{Compiler, Scope, normalize_ident};
-use super::{CompiledExpr, Env, Result, query_error, unsupported};
+use super::{CompiledExpr, EvalContext, Result, query_error, unsupported};
 use crate::datum::Datum;
 use crate::types::PgType;
 use sqlparser::ast::{
@@ -25,7 +25,7 @@ fn operator_symbol(operator: &BinaryOperator) -> String {
 impl CompiledExpr {
     /// Casts the expression to another type.
     pub(super) fn cast(self, to: PgType) -> CompiledExpr {
-        if let Some(parameter) = &self.parameter
+        if let Some(parameter) = &self.inferred_parameter_type
             && parameter.get() == PgType::UNKNOWN
         {
             parameter.set(to);
@@ -40,7 +40,7 @@ impl CompiledExpr {
             return CompiledExpr::constant(to, value);
         }
         let inner = self.eval_fn;
-        let run = move |env: &Env<'_>| {
+        let run = move |env: &EvalContext<'_>| {
             let value = inner(env)?;
             let cast = match (&value, to.is_oid_alias()) {
                 (Datum::Null, _) => Some(Datum::Null),
@@ -90,15 +90,15 @@ fn coerce_operands(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledE
 }
 
 impl Compiler<'_> {
-    pub(crate) fn expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    pub(crate) fn compile_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         self.compile_nested(1, |this| this.compile_common_expr(expr, scope))
     }
 
     fn compile_common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
-            Expr::Identifier(ident) => self.column(None, &normalize_ident(ident), scope),
+            Expr::Identifier(ident) => self.resolve_column(None, &normalize_ident(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
-                [.., table, name] => self.column(Some(&normalize_ident(table)), &normalize_ident(name), scope),
+                [.., table, name] => self.resolve_column(Some(&normalize_ident(table)), &normalize_ident(name), scope),
                 _ => unsupported("incomplete qualified name"),
             },
             Expr::Value(value) => match &value.value {
@@ -109,23 +109,23 @@ impl Compiler<'_> {
                     Ok(code)
                 }
             },
-            Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.expr(inner, scope),
+            Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.compile_expr(inner, scope),
             Expr::TypedString(typed) => {
                 let Some(to) = resolve_type(&typed.data_type) else { return unknown_type(&typed.data_type) };
                 Ok(compile_literal(&typed.value.value)?.cast(to))
             }
             Expr::Cast { expr, data_type, .. } => {
                 let Some(to) = resolve_type(data_type) else { return unknown_type(data_type) };
-                Ok(self.expr(expr, scope)?.cast(to))
+                Ok(self.compile_expr(expr, scope)?.cast(to))
             }
             Expr::UnaryOp { op, expr } => self.compile_unary(op, expr, scope),
             Expr::BinaryOp { left, op, right } => self.compile_binary(left, op, right, scope),
-            Expr::IsNull(a) => self.is(a, scope, |value| value.is_null()),
-            Expr::IsNotNull(a) => self.is(a, scope, |value| !value.is_null()),
-            Expr::IsTrue(a) => self.is(a, scope, |value| *value == Datum::Bool(true)),
-            Expr::IsNotTrue(a) => self.is(a, scope, |value| *value != Datum::Bool(true)),
-            Expr::IsFalse(a) => self.is(a, scope, |value| *value == Datum::Bool(false)),
-            Expr::IsNotFalse(a) => self.is(a, scope, |value| *value != Datum::Bool(false)),
+            Expr::IsNull(a) => self.compile_is_predicate(a, scope, |value| value.is_null()),
+            Expr::IsNotNull(a) => self.compile_is_predicate(a, scope, |value| !value.is_null()),
+            Expr::IsTrue(a) => self.compile_is_predicate(a, scope, |value| *value == Datum::Bool(true)),
+            Expr::IsNotTrue(a) => self.compile_is_predicate(a, scope, |value| *value != Datum::Bool(true)),
+            Expr::IsFalse(a) => self.compile_is_predicate(a, scope, |value| *value == Datum::Bool(false)),
+            Expr::IsNotFalse(a) => self.compile_is_predicate(a, scope, |value| *value != Datum::Bool(false)),
             Expr::IsDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, true),
             Expr::IsNotDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, false),
             Expr::Between { expr, negated, low, high } => {
@@ -133,7 +133,7 @@ impl Compiler<'_> {
                 let high = self.compile_comparison(expr, "<=", high, scope)?;
                 let negated = *negated;
                 Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                    Ok(match (low.value(env)?, high.value(env)?) {
+                    Ok(match (low.evaluate(env)?, high.evaluate(env)?) {
                         (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
                         (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
                         _ => Datum::Null,
@@ -160,13 +160,13 @@ impl Compiler<'_> {
         match expr {
             Expr::Function(function) => self.compile_call(function, scope),
             Expr::Exists { subquery, negated } => {
-                let (node, negated) = (self.query(subquery, Some(scope))?, *negated);
+                let (node, negated) = (self.compile_query(subquery, Some(scope))?, *negated);
                 Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                     Ok(Datum::Bool((node.rows_fn)(&env.subquery_env())?.is_empty() == negated))
                 }))
             }
             Expr::Subquery(query) => {
-                let node = self.query(query, Some(scope))?;
+                let node = self.compile_query(query, Some(scope))?;
                 let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
                 Ok(CompiledExpr::new(ty, move |env| match &(node.rows_fn)(&env.subquery_env())?[..] {
                     [] => Ok(Datum::Null),
@@ -175,31 +175,35 @@ impl Compiler<'_> {
                 }))
             }
             Expr::Tuple(items) => {
-                let items = items.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
+                let items =
+                    items.iter().map(|item| self.compile_expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
                 Ok(CompiledExpr::new(PgType::RECORD, move |env| {
-                    let fields = items.iter().map(|item| Ok(("", item.value(env)?))).collect::<Result<Vec<_>>>()?;
+                    let fields = items.iter().map(|item| Ok(("", item.evaluate(env)?))).collect::<Result<Vec<_>>>()?;
                     Ok(Datum::Record(fields.into()))
                 }))
             }
             Expr::Array(array) => {
-                let items =
-                    array.elem.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
+                let items = array
+                    .elem
+                    .iter()
+                    .map(|item| self.compile_expr(item, scope))
+                    .collect::<Result<Vec<CompiledExpr>>>()?;
                 let ty = items.iter().map(|item| item.ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
                 let items: Vec<CompiledExpr> = items.into_iter().map(|item| item.cast(ty)).collect();
-                Ok(CompiledExpr::new(ty.array(), move |env| {
-                    Ok(Datum::Array(items.iter().map(|item| item.value(env)).collect::<Result<Vec<_>>>()?.into()))
+                Ok(CompiledExpr::new(ty.array_type(), move |env| {
+                    Ok(Datum::Array(items.iter().map(|item| item.evaluate(env)).collect::<Result<Vec<_>>>()?.into()))
                 }))
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
                 // `i.indkey[0]` starts with a qualified column name.
                 let (root, rest) = match (&**root, &access_chain[..]) {
                     (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..]) => {
-                        (self.column(Some(&normalize_ident(table)), &normalize_ident(name), scope)?, rest)
+                        (self.resolve_column(Some(&normalize_ident(table)), &normalize_ident(name), scope)?, rest)
                     }
-                    (root, rest) => (self.expr(root, scope)?, rest),
+                    (root, rest) => (self.compile_expr(root, scope)?, rest),
                 };
                 self.compile_nested(rest.len(), |this| {
-                    rest.iter().try_fold(root, |value, one| this.access(value, one, scope))
+                    rest.iter().try_fold(root, |value, one| this.compile_subscript_or_field(value, one, scope))
                 })
             }
             other => self.compile_keyword_function(other, scope),
@@ -211,17 +215,17 @@ impl Compiler<'_> {
         match expr {
             Expr::Extract { field, expr, .. } => {
                 let call = format!("extract_{}", field.to_string().to_lowercase());
-                compile_scalar_call(&call, vec![self.expr(expr, scope)?])
+                compile_scalar_call(&call, vec![self.compile_expr(expr, scope)?])
             }
             Expr::Position { expr, r#in } => {
-                let arguments = vec![self.expr(r#in, scope)?, self.expr(expr, scope)?];
+                let arguments = vec![self.compile_expr(r#in, scope)?, self.compile_expr(expr, scope)?];
                 compile_scalar_call("strpos", arguments)
             }
-            Expr::Floor { expr, .. } => compile_scalar_call("floor", vec![self.expr(expr, scope)?]),
-            Expr::Ceil { expr, .. } => compile_scalar_call("ceil", vec![self.expr(expr, scope)?]),
-            Expr::AtTimeZone { timestamp, .. } => self.expr(timestamp, scope),
+            Expr::Floor { expr, .. } => compile_scalar_call("floor", vec![self.compile_expr(expr, scope)?]),
+            Expr::Ceil { expr, .. } => compile_scalar_call("ceil", vec![self.compile_expr(expr, scope)?]),
+            Expr::AtTimeZone { timestamp, .. } => self.compile_expr(timestamp, scope),
             Expr::Interval(interval) => {
-                let value = self.expr(&interval.value, scope)?;
+                let value = self.compile_expr(&interval.value, scope)?;
                 let unit = interval.leading_field.as_ref().map(|field| Datum::text(field.to_string()));
                 let unit = CompiledExpr::constant(PgType::TEXT, unit.unwrap_or(Datum::text("")));
                 compile_scalar_call("interval", vec![value, unit])
@@ -229,7 +233,7 @@ impl Compiler<'_> {
             Expr::Substring { expr, substring_from, substring_for, .. } => {
                 let parts = [Some(expr), substring_from.as_ref(), substring_for.as_ref()];
                 let arguments =
-                    parts.into_iter().flatten().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
+                    parts.into_iter().flatten().map(|part| self.compile_expr(part, scope)).collect::<Result<_>>()?;
                 compile_scalar_call("substring", arguments)
             }
             Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
@@ -241,7 +245,7 @@ impl Compiler<'_> {
                 let chars = trim_what.as_deref().or_else(|| trim_characters.as_ref().and_then(|all| all.first()));
                 let parts = [Some(&**expr), chars];
                 let arguments =
-                    parts.into_iter().flatten().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
+                    parts.into_iter().flatten().map(|part| self.compile_expr(part, scope)).collect::<Result<_>>()?;
                 compile_scalar_call(name, arguments)
             }
             other => unsupported(format!("unsupported expression: {other}")),
@@ -251,14 +255,17 @@ impl Compiler<'_> {
     /// Compiles a parameter for type inference only. It has no value.
     fn compile_parameter(&self, name: &str) -> Result<CompiledExpr> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        let Some(ty) = number.and_then(|at| self.parameters.get(at)) else {
+        let Some(ty) = number.and_then(|at| self.parameter_types.get(at)) else {
             return query_error("42P02", format!("there is no parameter {name}"));
         };
-        Ok(CompiledExpr { parameter: Some(Rc::clone(ty)), ..CompiledExpr::constant(ty.get(), Datum::Null) })
+        Ok(CompiledExpr {
+            inferred_parameter_type: Some(Rc::clone(ty)),
+            ..CompiledExpr::constant(ty.get(), Datum::Null)
+        })
     }
 
     /// Resolves a column in this query or an enclosing one.
-    fn column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn resolve_column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let (mut depth, mut at) = (0, Some(scope));
         while let Some(scope) = at {
             let is_match =
@@ -286,10 +293,10 @@ impl Compiler<'_> {
     }
 
     fn compile_unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        let value = self.expr(expr, scope)?;
+        let value = self.compile_expr(expr, scope)?;
         match op {
             UnaryOperator::Not => Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                Ok(match value.value(env)? {
+                Ok(match value.evaluate(env)? {
                     Datum::Bool(value) => Datum::Bool(!value),
                     _ => Datum::Null,
                 })
@@ -300,7 +307,9 @@ impl Compiler<'_> {
                 let zero = Datum::Int(0);
                 match &value.constant {
                     Some(known) => Ok(CompiledExpr::constant(ty, eval_arithmetic("-", &zero, known, ty)?)),
-                    None => Ok(CompiledExpr::new(ty, move |env| eval_arithmetic("-", &zero, &value.value(env)?, ty))),
+                    None => {
+                        Ok(CompiledExpr::new(ty, move |env| eval_arithmetic("-", &zero, &value.evaluate(env)?, ty)))
+                    }
                 }
             }
             other => unsupported(format!("unsupported operator {other}")),
@@ -315,14 +324,14 @@ impl Compiler<'_> {
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
         if let BinaryOperator::And | BinaryOperator::Or = op {
-            let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
+            let (a, b) = (self.compile_expr(left, scope)?, self.compile_expr(right, scope)?);
             let decisive = Datum::Bool(matches!(op, BinaryOperator::Or));
             return Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                let first = a.value(env)?;
+                let first = a.evaluate(env)?;
                 if first == decisive {
                     return Ok(first);
                 }
-                let second = b.value(env)?;
+                let second = b.evaluate(env)?;
                 Ok(if second == decisive || !first.is_null() { second } else { first })
             }));
         }
@@ -330,17 +339,17 @@ impl Compiler<'_> {
         if is_test(&operator) {
             return self.compile_comparison(left, &operator, right, scope);
         }
-        let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
+        let (a, b) = (self.compile_expr(left, scope)?, self.compile_expr(right, scope)?);
         if operator == "||" {
-            let ty = if a.ty.item().is_some() {
+            let ty = if a.ty.element_type().is_some() {
                 a.ty
-            } else if b.ty.item().is_some() {
+            } else if b.ty.element_type().is_some() {
                 b.ty
             } else {
                 PgType::TEXT
             };
             return Ok(CompiledExpr::new(ty, move |env| {
-                Ok(match (a.value(env)?, b.value(env)?) {
+                Ok(match (a.evaluate(env)?, b.evaluate(env)?) {
                     (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
                     (Datum::Array(a), Datum::Array(b)) => Datum::Array([&a[..], &b].concat().into()),
                     (Datum::Array(a), b) => Datum::Array([&a[..], &[b]].concat().into()),
@@ -350,7 +359,7 @@ impl Compiler<'_> {
         }
         let ty = arithmetic_result_type(&operator, a.ty, b.ty);
         let (a, b) = coerce_operands(a, b);
-        Ok(CompiledExpr::new(ty, move |env| eval_arithmetic(&operator, &a.value(env)?, &b.value(env)?, ty)))
+        Ok(CompiledExpr::new(ty, move |env| eval_arithmetic(&operator, &a.evaluate(env)?, &b.evaluate(env)?, ty)))
     }
 
     fn compile_comparison(
@@ -360,14 +369,19 @@ impl Compiler<'_> {
         right: &Expr,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (a, b) = coerce_operands(self.expr(left, scope)?, self.expr(right, scope)?);
+        let (a, b) = coerce_operands(self.compile_expr(left, scope)?, self.compile_expr(right, scope)?);
         let operator = operator.to_owned();
-        Ok(CompiledExpr::new(PgType::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| eval_predicate(&operator, &a.evaluate(env)?, &b.evaluate(env)?)))
     }
 
-    fn is(&mut self, expr: &Expr, scope: &Scope<'_>, predicate: fn(&Datum) -> bool) -> Result<CompiledExpr> {
-        let value = self.expr(expr, scope)?;
-        Ok(CompiledExpr::new(PgType::BOOL, move |env| Ok(Datum::Bool(predicate(&value.value(env)?)))))
+    fn compile_is_predicate(
+        &mut self,
+        expr: &Expr,
+        scope: &Scope<'_>,
+        predicate: fn(&Datum) -> bool,
+    ) -> Result<CompiledExpr> {
+        let value = self.compile_expr(expr, scope)?;
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| Ok(Datum::Bool(predicate(&value.evaluate(env)?)))))
     }
 
     fn compile_distinct_from(
@@ -377,13 +391,13 @@ impl Compiler<'_> {
         scope: &Scope<'_>,
         is_distinct: bool,
     ) -> Result<CompiledExpr> {
-        let (a, b) = coerce_operands(self.expr(a, scope)?, self.expr(b, scope)?);
+        let (a, b) = coerce_operands(self.compile_expr(a, scope)?, self.compile_expr(b, scope)?);
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (a, b) = (a.value(env)?, b.value(env)?);
+            let (a, b) = (a.evaluate(env)?, b.evaluate(env)?);
             let differs = if a.is_null() || b.is_null() {
                 a.is_null() != b.is_null()
             } else {
-                test("<>", &a, &b)? == Datum::Bool(true)
+                eval_predicate("<>", &a, &b)? == Datum::Bool(true)
             };
             Ok(Datum::Bool(differs == is_distinct))
         }))
@@ -398,14 +412,14 @@ impl Compiler<'_> {
         ignores_case: bool,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (value, pattern) = (self.expr(expr, scope)?, self.expr(pattern, scope)?);
-        let escape = escape.map(|escape| self.expr(escape, scope)).transpose()?;
+        let (value, pattern) = (self.compile_expr(expr, scope)?, self.compile_expr(pattern, scope)?);
+        let escape = escape.map(|escape| self.compile_expr(escape, scope)).transpose()?;
         let escape = match escape.and_then(|escape| escape.constant) {
             Some(escape) => escape.to_text().chars().next(),
             None => Some('\\'),
         };
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (value, pattern) = (value.value(env)?, pattern.value(env)?);
+            let (value, pattern) = (value.evaluate(env)?, pattern.evaluate(env)?);
             if value.is_null() || pattern.is_null() {
                 return Ok(Datum::Null);
             }
@@ -424,7 +438,7 @@ impl Compiler<'_> {
                 CompiledExpr::new(PgType::BOOL, move |env| {
                     let mut result = Datum::Bool(false);
                     for test in &tests {
-                        match test.value(env)? {
+                        match test.evaluate(env)? {
                             Datum::Bool(true) => return Ok(Datum::Bool(true)),
                             Datum::Null => result = Datum::Null,
                             _ => {}
@@ -440,7 +454,7 @@ impl Compiler<'_> {
             InTarget::Table { name, .. } => return unsupported(format!("write IN (SELECT .. FROM {name})")),
         };
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            Ok(match found.value(env)? {
+            Ok(match found.evaluate(env)? {
                 Datum::Bool(found) => Datum::Bool(found != negated),
                 other => other,
             })
@@ -456,33 +470,33 @@ impl Compiler<'_> {
         is_all: bool,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (value, operator) = (self.expr(left, scope)?, operator_symbol(operator));
+        let (value, operator) = (self.compile_expr(left, scope)?, operator_symbol(operator));
         let mut right = right;
         while let Expr::Nested(inner) = right {
             right = inner;
         }
         let items = if let Expr::Subquery(query) = right {
-            let node = self.query(query, Some(scope))?;
+            let node = self.compile_query(query, Some(scope))?;
             let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
-            CompiledExpr::new(ty.array(), move |env| {
+            CompiledExpr::new(ty.array_type(), move |env| {
                 let rows = (node.rows_fn)(&env.subquery_env())?;
                 Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect()))
             })
         } else {
-            let items = self.expr(right, scope)?;
+            let items = self.compile_expr(right, scope)?;
             let ty = if value.ty == PgType::UNKNOWN || value.ty.is_oid_alias() { PgType::TEXT } else { value.ty };
-            if items.ty == PgType::UNKNOWN { items.cast(ty.array()) } else { items }
+            if items.ty == PgType::UNKNOWN { items.cast(ty.array_type()) } else { items }
         };
-        let value = match items.ty.item() {
+        let value = match items.ty.element_type() {
             Some(item) if value.ty == PgType::UNKNOWN => value.cast(item),
             _ => value,
         };
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (value, items) = (value.value(env)?, items.value(env)?);
+            let (value, items) = (value.evaluate(env)?, items.evaluate(env)?);
             let Datum::Array(items) = items else { return Ok(Datum::Null) };
             let mut result = Datum::Bool(is_all);
             for item in items.iter() {
-                match test(&operator, &value, item)? {
+                match eval_predicate(&operator, &value, item)? {
                     Datum::Bool(is) if is != is_all => return Ok(Datum::Bool(is)),
                     Datum::Null => result = Datum::Null,
                     _ => {}
@@ -503,11 +517,11 @@ impl Compiler<'_> {
         for CaseWhen { condition, result } in conditions {
             let condition = match operand {
                 Some(operand) => self.compile_comparison(operand, "=", condition, scope)?,
-                None => self.expr(condition, scope)?,
+                None => self.compile_expr(condition, scope)?,
             };
-            whens.push((condition, self.expr(result, scope)?));
+            whens.push((condition, self.compile_expr(result, scope)?));
         }
-        let otherwise = otherwise.map(|otherwise| self.expr(otherwise, scope)).transpose()?;
+        let otherwise = otherwise.map(|otherwise| self.compile_expr(otherwise, scope)).transpose()?;
         let results = whens.iter().map(|(_, result)| result.ty).chain(otherwise.iter().map(|otherwise| otherwise.ty));
         let ty = results.into_iter().find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
         let whens: Vec<(CompiledExpr, CompiledExpr)> =
@@ -516,25 +530,30 @@ impl Compiler<'_> {
         Ok(CompiledExpr::new(ty, move |env| {
             for (when, then) in &whens {
                 if when.is_true(env)? {
-                    return then.value(env);
+                    return then.evaluate(env);
                 }
             }
-            otherwise.as_ref().map_or(Ok(Datum::Null), |otherwise| otherwise.value(env))
+            otherwise.as_ref().map_or(Ok(Datum::Null), |otherwise| otherwise.evaluate(env))
         }))
     }
 
     /// Compiles `x[1]` and `(x).name`.
-    fn access(&mut self, value: CompiledExpr, access: &AccessExpr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_subscript_or_field(
+        &mut self,
+        value: CompiledExpr,
+        access: &AccessExpr,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
         match access {
             AccessExpr::Subscript(Subscript::Index { index }) => {
-                let index = self.expr(index, scope)?;
-                let ty = value.ty.item().unwrap_or(PgType::TEXT);
+                let index = self.compile_expr(index, scope)?;
+                let ty = value.ty.element_type().unwrap_or(PgType::TEXT);
                 // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
                 let first = if matches!(value.ty, PgType::INT2VECTOR | PgType::OIDVECTOR) { 0 } else { 1 };
                 Ok(CompiledExpr::new(ty, move |env| {
                     let at =
-                        index.value(env)?.as_int().and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
-                    Ok(match (value.value(env)?, at) {
+                        index.evaluate(env)?.as_int().and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
+                    Ok(match (value.evaluate(env)?, at) {
                         (Datum::Array(items), Some(at)) => items.get(at).cloned().unwrap_or_default(),
                         _ => Datum::Null,
                     })
@@ -552,8 +571,8 @@ impl Compiler<'_> {
                         .unwrap_or_default(),
                     _ => Datum::Null,
                 };
-                let run = move |env: &Env<'_>| {
-                    Ok(match value.value(env)? {
+                let run = move |env: &EvalContext<'_>| {
+                    Ok(match value.evaluate(env)? {
                         Datum::Array(items) if is_set => Datum::Array(items.iter().map(&pick).collect()),
                         other => pick(&other),
                     })
@@ -565,7 +584,7 @@ impl Compiler<'_> {
     }
 
     /// Compiles a call's arguments. Returns `None` for `*`.
-    pub(super) fn arguments(
+    pub(super) fn compile_arguments_or_wildcard(
         &mut self,
         arguments: &FunctionArguments,
         scope: &Scope<'_>,
@@ -573,7 +592,7 @@ impl Compiler<'_> {
         let FunctionArguments::List(list) = arguments else {
             let FunctionArguments::Subquery(query) = arguments else { return Ok(Some(Vec::new())) };
             // The argument is a subquery, as in `ARRAY(SELECT ..)`.
-            return self.expr(&Expr::Subquery(query.clone()), scope).map(|code| Some(vec![code]));
+            return self.compile_expr(&Expr::Subquery(query.clone()), scope).map(|code| Some(vec![code]));
         };
         self.compile_arguments(&list.args, scope)
     }

@@ -4,8 +4,8 @@
 use super::limits::{check_size, check_total};
 use super::names::unqualified_name;
 use super::select::{Compiler, Scope};
-use super::{CompiledExpr, Env, ExecutionData, Result, query_error, unsupported};
-use crate::catalog::{SETTINGS, USER};
+use super::{CompiledExpr, EvalContext, ExecutionData, Result, query_error, unsupported};
+use crate::catalog::{SETTINGS, USER_NAME};
 use crate::datum::{Datum, MAX_SCALE, cmp_nulls_last};
 use crate::types::PgType;
 use sqlparser::ast::{
@@ -17,7 +17,7 @@ const AGGREGATES: &[&str] =
     &["count", "sum", "min", "max", "avg", "array_agg", "string_agg", "bool_and", "bool_or", "json_agg"];
 
 /// The SQLSTATE for an aggregate outside a grouped query.
-pub(super) const GROUPING_ERROR: &str = "42803";
+pub(super) const GROUPING_ERROR_SQLSTATE: &str = "42803";
 
 /// Returns whether `name` is a function that is called without parentheses.
 pub(super) fn is_called_without_parens(name: &str) -> bool {
@@ -80,23 +80,23 @@ fn always_zero(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Int(0))
 }
 
-fn user(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    text(USER)
+fn current_user(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+    text(USER_NAME)
 }
 
 fn current_database(_: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
     text(data.catalog.database.as_str())
 }
 
-fn schema(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn current_schema(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     text("public")
 }
 
-fn length(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn char_length(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Int(a[0].to_text().chars().count() as i64))
 }
 
-pub(super) fn items(value: &Datum) -> Option<&[Datum]> {
+pub(super) fn as_array_items(value: &Datum) -> Option<&[Datum]> {
     if let Datum::Array(items) = value { Some(items) } else { None }
 }
 
@@ -134,7 +134,7 @@ fn date_trunc(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
         "month" | "year" => {
             let day = Datum::Timestamp(at).cast(PgType::DATE)?.to_text();
             let start = if unit == "month" { format!("{}-01", &day[..7]) } else { format!("{}-01-01", &day[..4]) };
-            return crate::datum::read(&start, PgType::TIMESTAMPTZ);
+            return crate::datum::parse_datum(&start, PgType::TIMESTAMPTZ);
         }
         _ => return None,
     };
@@ -143,7 +143,7 @@ fn date_trunc(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
 
 /// Returns the function that extracts a field such as `epoch` or `hour` from a time.
 fn field_extractor(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> Option<Datum> {
-    fn seconds(value: &Datum) -> Option<f64> {
+    fn to_seconds(value: &Datum) -> Option<f64> {
         match value {
             Datum::Time(micros) => Some(*micros as f64 / 1e6),
             other => match other.cast(PgType::TIMESTAMPTZ)? {
@@ -153,15 +153,15 @@ fn field_extractor(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> O
         }
     }
     match field {
-        "epoch" => |a, _| Some(Datum::Float(seconds(&a[0])?)),
-        "hour" => |a, _| Some(Datum::Float((seconds(&a[0])? / 3600.0).floor().rem_euclid(24.0))),
-        "minute" => |a, _| Some(Datum::Float((seconds(&a[0])? / 60.0).floor().rem_euclid(60.0))),
-        _ => |a, _| Some(Datum::Float(seconds(&a[0])?.rem_euclid(60.0))),
+        "epoch" => |a, _| Some(Datum::Float(to_seconds(&a[0])?)),
+        "hour" => |a, _| Some(Datum::Float((to_seconds(&a[0])? / 3600.0).floor().rem_euclid(24.0))),
+        "minute" => |a, _| Some(Datum::Float((to_seconds(&a[0])? / 60.0).floor().rem_euclid(60.0))),
+        _ => |a, _| Some(Datum::Float(to_seconds(&a[0])?.rem_euclid(60.0))),
     }
 }
 
 /// Parses an interval such as `'5 minutes'` into microseconds.
-fn interval(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn parse_interval(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let text = format!("{} {}", a[0].to_text(), a[1].to_text()).to_lowercase();
     let (mut words, mut micros) = (text.split_whitespace(), 0.0);
     while let Some(count) = words.next() {
@@ -193,18 +193,18 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("version", PgType::TEXT, |_, data| text(data.catalog.version.as_str())),
     ("current_database", PgType::NAME, current_database),
     ("current_catalog", PgType::NAME, current_database),
-    ("current_schema", PgType::NAME, schema),
-    ("current_user", PgType::NAME, user),
-    ("session_user", PgType::NAME, user),
-    ("current_role", PgType::NAME, user),
-    ("user", PgType::NAME, user),
+    ("current_schema", PgType::NAME, current_schema),
+    ("current_user", PgType::NAME, current_user),
+    ("session_user", PgType::NAME, current_user),
+    ("current_role", PgType::NAME, current_user),
+    ("user", PgType::NAME, current_user),
     ("current_schemas", PgType(1003), |a, _| {
         let all = ["pg_catalog", "public"].map(Datum::text);
         Some(Datum::Array(all[usize::from(a[0] != Datum::Bool(true))..].into()))
     }),
     ("current_setting", PgType::TEXT, current_setting),
     ("set_config", PgType::TEXT, |a, _| Some(a[1].clone())),
-    ("pg_get_userbyid", PgType::NAME, user),
+    ("pg_get_userbyid", PgType::NAME, current_user),
     ("pg_backend_pid", PgType::INT4, |_, _| Some(Datum::Int(1))),
     ("pg_cancel_backend", PgType::BOOL, always_true),
     ("pg_terminate_backend", PgType::BOOL, always_true),
@@ -262,8 +262,8 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("like_escape", PgType::TEXT, |a, _| Some(a[0].clone())),
     ("lower", PgType::TEXT, |a, _| text(a[0].to_text().to_lowercase())),
     ("upper", PgType::TEXT, |a, _| text(a[0].to_text().to_uppercase())),
-    ("length", PgType::INT4, length),
-    ("char_length", PgType::INT4, length),
+    ("length", PgType::INT4, char_length),
+    ("char_length", PgType::INT4, char_length),
     ("btrim", PgType::TEXT, |a, _| trim(a, true, true)),
     ("ltrim", PgType::TEXT, |a, _| trim(a, true, false)),
     ("rtrim", PgType::TEXT, |a, _| trim(a, false, true)),
@@ -292,25 +292,30 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
         Some(Datum::Array(value.split(&by).map(Datum::text).collect()))
     }),
     ("array_to_string", PgType::TEXT, |a, _| {
-        let values: Vec<String> = items(&a[0])?.iter().filter(|item| !item.is_null()).map(Datum::to_text).collect();
+        let values: Vec<String> =
+            as_array_items(&a[0])?.iter().filter(|item| !item.is_null()).map(Datum::to_text).collect();
         text(values.join(&a[1].to_text()))
     }),
-    ("array_length", PgType::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
-    ("array_upper", PgType::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
-    ("cardinality", PgType::INT4, |a, _| Some(Datum::Int(items(&a[0])?.len() as i64))),
-    ("array_lower", PgType::INT4, |a, _| if items(&a[0])?.is_empty() { None } else { Some(Datum::Int(1)) }),
+    ("array_length", PgType::INT4, |a, _| {
+        Some(as_array_items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))
+    }),
+    ("array_upper", PgType::INT4, |a, _| {
+        Some(as_array_items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))
+    }),
+    ("cardinality", PgType::INT4, |a, _| Some(Datum::Int(as_array_items(&a[0])?.len() as i64))),
+    ("array_lower", PgType::INT4, |a, _| if as_array_items(&a[0])?.is_empty() { None } else { Some(Datum::Int(1)) }),
     ("array_position", PgType::INT4, |a, _| {
-        items(&a[0])?.iter().position(|item| *item == a[1]).map(|at| Datum::Int(at as i64 + 1))
+        as_array_items(&a[0])?.iter().position(|item| *item == a[1]).map(|at| Datum::Int(at as i64 + 1))
     }),
     ("array_remove", PgType(1009), |a, _| {
-        Some(Datum::Array(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect()))
+        Some(Datum::Array(as_array_items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect()))
     }),
     ("date_trunc", PgType::TIMESTAMPTZ, date_trunc),
     ("extract_epoch", PgType::NUMERIC, |a, data| field_extractor("epoch")(a, data)),
     ("extract_hour", PgType::NUMERIC, |a, data| field_extractor("hour")(a, data)),
     ("extract_minute", PgType::NUMERIC, |a, data| field_extractor("minute")(a, data)),
     ("extract_second", PgType::NUMERIC, |a, data| field_extractor("second")(a, data)),
-    ("interval", PgType::INTERVAL, interval),
+    ("interval", PgType::INTERVAL, parse_interval),
     ("age", PgType::INT4, always_zero),
     ("floor", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.floor()))),
     ("ceil", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.ceil()))),
@@ -331,7 +336,7 @@ const SET_FUNCTIONS: &[FunctionDef] = &[
     ("pg_partition_ancestors", PgType::REGCLASS, |_, _| Some(Datum::Array([].into()))),
     ("_pg_expandarray", PgType::RECORD, |a, _| {
         let record = |(at, item): (i64, &Datum)| Datum::Record([("x", item.clone()), ("n", Datum::Int(at))].into());
-        Some(Datum::Array((1..).zip(items(&a[0])?).map(record).collect()))
+        Some(Datum::Array((1..).zip(as_array_items(&a[0])?).map(record).collect()))
     }),
     ("pg_get_keywords", PgType::RECORD, |_, _| Some(Datum::Array([].into()))),
     ("pg_show_all_settings", PgType::RECORD, |_, _| {
@@ -352,7 +357,9 @@ impl Compiler<'_> {
         for argument in arguments {
             match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
-                | FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), .. } => codes.push(self.expr(expr, scope)?),
+                | FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), .. } => {
+                    codes.push(self.compile_expr(expr, scope)?)
+                }
                 _ => return Ok(None),
             }
         }
@@ -375,7 +382,7 @@ impl Compiler<'_> {
             if name != "row_number" {
                 return unsupported(format!("{name} OVER is not supported; only row_number is"));
             }
-            let parts = window.partition_by.iter().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
+            let parts = window.partition_by.iter().map(|part| self.compile_expr(part, scope)).collect::<Result<_>>()?;
             let by = self.compile_order_by(&window.order_by, scope)?;
             let number = self.windows.len();
             self.windows.push((parts, by));
@@ -387,31 +394,34 @@ impl Compiler<'_> {
         if name == "array"
             && let FunctionArguments::Subquery(query) = &function.args
         {
-            let node = self.query(query, Some(scope))?;
+            let node = self.compile_query(query, Some(scope))?;
             let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
-            return Ok(CompiledExpr::new(ty.array(), move |env| {
+            return Ok(CompiledExpr::new(ty.array_type(), move |env| {
                 Ok(Datum::Array((node.rows_fn)(&env.subquery_env())?.iter().map(|row| row[0].clone()).collect()))
             }));
         }
         if AGGREGATES.contains(&name.as_str()) {
             if !scope.is_grouped {
-                return query_error(GROUPING_ERROR, format!("aggregate functions are not allowed here: {name}"));
+                return query_error(
+                    GROUPING_ERROR_SQLSTATE,
+                    format!("aggregate functions are not allowed here: {name}"),
+                );
             }
             return self.compile_aggregate(&name, function, scope);
         }
-        let arguments = self.arguments(&function.args, scope)?;
+        let arguments = self.compile_arguments_or_wildcard(&function.args, scope)?;
         compile_scalar_call(&name, arguments.unwrap_or_default())
     }
 
     fn compile_order_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(CompiledExpr, bool)>> {
         let descends = |one: &OrderByExpr| matches!(one.options.sort, Some(OrderBySort::Desc));
-        by.iter().map(|one| Ok((self.expr(&one.expr, scope)?, descends(one)))).collect()
+        by.iter().map(|one| Ok((self.compile_expr(&one.expr, scope)?, descends(one)))).collect()
     }
 
     fn compile_aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
         // The arguments are evaluated for each row of the group.
         let rows = Scope::new(scope.columns, scope.outer);
-        let arguments = self.arguments(&function.args, &rows)?;
+        let arguments = self.compile_arguments_or_wildcard(&function.args, &rows)?;
         let (mut is_distinct, mut by) = (false, Vec::new());
         if let FunctionArguments::List(list) = &function.args {
             is_distinct = matches!(list.duplicate_treatment, Some(DuplicateTreatment::Distinct));
@@ -421,7 +431,7 @@ impl Compiler<'_> {
                 }
             }
         }
-        let filter = function.filter.as_ref().map(|filter| self.expr(filter, &rows)).transpose()?;
+        let filter = function.filter.as_ref().map(|filter| self.compile_expr(filter, &rows)).transpose()?;
         let first = arguments.as_ref().and_then(|arguments| arguments.first()).cloned();
         let between = arguments.as_ref().and_then(|arguments| arguments.get(1)).cloned();
         let input = first.as_ref().map_or(PgType::INT4, |first| first.ty);
@@ -431,9 +441,9 @@ impl Compiler<'_> {
             ("sum" | "avg", PgType::INT8) | ("avg", PgType::INT2 | PgType::INT4) => PgType::NUMERIC,
             ("array_agg", ty) => {
                 if ty == PgType::UNKNOWN {
-                    PgType::TEXT.array()
+                    PgType::TEXT.array_type()
                 } else {
-                    ty.array()
+                    ty.array_type()
                 }
             }
             ("string_agg", _) => PgType::TEXT,
@@ -449,10 +459,10 @@ impl Compiler<'_> {
                 if !filter.as_ref().map_or(Ok(true), |filter| filter.is_true(&inner))? {
                     continue;
                 }
-                let value = first.as_ref().map_or(Ok(Datum::Null), |first| first.value(&inner))?;
+                let value = first.as_ref().map_or(Ok(Datum::Null), |first| first.evaluate(&inner))?;
                 if keeps_null || !value.is_null() {
                     env.data.budget.charge_rows(1, by.len())?;
-                    let key = by.iter().map(|(key, _)| key.value(&inner)).collect::<Result<Vec<Datum>>>()?;
+                    let key = by.iter().map(|(key, _)| key.evaluate(&inner)).collect::<Result<Vec<Datum>>>()?;
                     values.push((key, value));
                 }
             }
@@ -468,7 +478,7 @@ impl Compiler<'_> {
                 values.sort_by(cmp_nulls_last);
                 values.dedup();
             }
-            let between = between.as_ref().map(|between| between.value(env)).transpose()?;
+            let between = between.as_ref().map(|between| between.evaluate(env)).transpose()?;
             compute_aggregate(&name, values, ty, between)
         }))
     }
@@ -485,8 +495,8 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             let Some(array) = arguments.into_iter().next() else {
                 return query_error("42883", "unnest requires an array argument");
             };
-            let array = if array.ty == PgType::UNKNOWN { array.cast(PgType::TEXT.array()) } else { array };
-            let (ty, run) = (array.ty.item().unwrap_or(PgType::TEXT), array.eval_fn);
+            let array = if array.ty == PgType::UNKNOWN { array.cast(PgType::TEXT.array_type()) } else { array };
+            let (ty, run) = (array.ty.element_type().unwrap_or(PgType::TEXT), array.eval_fn);
             return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(ty, move |env| run(env)) });
         }
         "generate_subscripts" => {
@@ -495,9 +505,9 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             };
             // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
             let first = i64::from(!matches!(array.ty, PgType::INT2VECTOR | PgType::OIDVECTOR));
-            let run = move |env: &Env<'_>| {
-                let value = array.value(env)?;
-                let count = items(&value).map_or(0, <[Datum]>::len) as i64;
+            let run = move |env: &EvalContext<'_>| {
+                let value = array.evaluate(env)?;
+                let count = as_array_items(&value).map_or(0, <[Datum]>::len) as i64;
                 Ok(Datum::Array((first..first + count).map(Datum::Int).collect()))
             };
             return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(PgType::INT4, run) });
@@ -511,8 +521,9 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
         "json_build_object" | "jsonb_build_object" => {
             return Ok(CompiledExpr::new(PgType::JSON, move |env| {
                 let parts = eval_arguments(&arguments, env)?;
-                let pair =
-                    |pair: &[Datum]| format!("{} : {}", json(&pair[0]), pair.get(1).map_or("null".to_owned(), json));
+                let pair = |pair: &[Datum]| {
+                    format!("{} : {}", datum_to_json(&pair[0]), pair.get(1).map_or("null".to_owned(), datum_to_json))
+                };
                 Ok(Datum::text(format!("{{{}}}", parts.chunks(2).map(pair).collect::<Vec<_>>().join(", "))))
             }));
         }
@@ -541,8 +552,8 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
         _ => ty,
     };
     let name = name.to_owned();
-    let run = move |env: &Env<'_>| {
-        let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
+    let run = move |env: &EvalContext<'_>| {
+        let values = arguments.iter().map(|argument| argument.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
         if values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
@@ -553,8 +564,8 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
 }
 
 /// Evaluates the arguments of a function that concatenates them.
-fn eval_arguments(arguments: &[CompiledExpr], env: &Env<'_>) -> Result<Vec<Datum>> {
-    let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
+fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<Vec<Datum>> {
+    let values = arguments.iter().map(|argument| argument.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
     check_total(&values).map(|()| values)
 }
 
@@ -588,7 +599,7 @@ fn result_bytes(name: &str, a: &[Datum]) -> usize {
         "replace" => matches().saturating_mul(a[2].to_text().len()),
         "string_to_array" => matches() * size_of::<Datum>(),
         "parse_ident" => a[0].to_text().matches('.').count() * size_of::<Datum>(),
-        "array_to_string" => items(&a[0]).map_or(0, <[Datum]>::len).saturating_mul(a[1].to_text().len()),
+        "array_to_string" => as_array_items(&a[0]).map_or(0, <[Datum]>::len).saturating_mul(a[1].to_text().len()),
         "generate_series" => {
             let [from, to, step] = [0, 1, 2].map(|at| i128::from(a.get(at).and_then(Datum::as_int).unwrap_or(1)));
             let count = (to - from).checked_div(step).unwrap_or(0).max(0);
@@ -598,7 +609,7 @@ fn result_bytes(name: &str, a: &[Datum]) -> usize {
     }
 }
 
-fn json(value: &Datum) -> String {
+fn datum_to_json(value: &Datum) -> String {
     match value {
         Datum::Null => "null".to_owned(),
         Datum::Bool(value) => value.to_string(),
@@ -613,7 +624,7 @@ fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<Compi
     let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(ty)).collect();
     let name = name.to_owned();
     Ok(CompiledExpr::new(ty, move |env| {
-        let values = arguments.iter().map(|one| one.value(env)).collect::<Result<Vec<Datum>>>()?;
+        let values = arguments.iter().map(|one| one.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
         let mut known = values.iter().filter(|value| !value.is_null());
         Ok(match name.as_str() {
             "nullif" => {
@@ -654,7 +665,7 @@ fn compute_aggregate(name: &str, values: Vec<Datum>, ty: PgType, between: Option
         "array_agg" => Datum::Array(values.into()),
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),
         "bool_or" => Datum::Bool(values.contains(&Datum::Bool(true))),
-        "json_agg" => Datum::text(format!("[{}]", values.iter().map(json).collect::<Vec<_>>().join(", "))),
+        "json_agg" => Datum::text(format!("[{}]", values.iter().map(datum_to_json).collect::<Vec<_>>().join(", "))),
         _ => {
             let texts: Vec<String> = values.iter().map(Datum::to_text).collect();
             Datum::text(texts.join(&between.unwrap_or_default().to_text()))
@@ -664,13 +675,13 @@ fn compute_aggregate(name: &str, values: Vec<Datum>, ty: PgType, between: Option
 
 #[cfg(test)]
 mod tests {
-    use super::{Datum, json};
+    use super::{Datum, datum_to_json};
 
     #[test]
     fn strings_are_escaped_as_valid_json() {
         let text = "a \"quote\", a \\, a tab\t and a bell\u{7}";
         let read: String =
-            serde_json::from_str(&json(&Datum::Text(text.into()))).expect("the output should be valid JSON");
+            serde_json::from_str(&datum_to_json(&Datum::Text(text.into()))).expect("the output should be valid JSON");
         assert_eq!(read, text);
     }
 }

@@ -43,9 +43,9 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
 struct NestingLevel {
     /// The number of set operators such as `UNION` at this level. They are counted separately because a comma does not
     /// end a chain of set operators.
-    set_operators: usize,
+    set_operator_count: usize,
     /// Operators in the current comma-separated item.
-    operators: usize,
+    operator_count: usize,
     /// The depth of the deepest bracket in the current item.
     inner: usize,
     /// The depth of the deepest earlier item.
@@ -54,11 +54,11 @@ struct NestingLevel {
 
 impl NestingLevel {
     fn item_depth(&self) -> usize {
-        self.max_item_depth.max(self.operators + self.inner)
+        self.max_item_depth.max(self.operator_count + self.inner)
     }
 
     fn depth(&self) -> usize {
-        1 + self.set_operators + self.item_depth()
+        1 + self.set_operator_count + self.item_depth()
     }
 }
 
@@ -72,12 +72,12 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
             Token::RParen | Token::RBracket | Token::RBrace => {
                 let depth = level.depth();
                 level = outer.pop().unwrap_or_default();
-                (level.operators, level.inner) = (level.operators + 1, level.inner.max(depth));
+                (level.operator_count, level.inner) = (level.operator_count + 1, level.inner.max(depth));
             }
-            Token::Comma => (level.max_item_depth, level.operators, level.inner) = (level.item_depth(), 0, 0),
+            Token::Comma => (level.max_item_depth, level.operator_count, level.inner) = (level.item_depth(), 0, 0),
             Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) | Token::Period => {}
             Token::Word(word) => match word.keyword {
-                K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operators += 1,
+                K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operator_count += 1,
                 K::NoKeyword
                 | K::CASE
                 | K::WHEN
@@ -88,9 +88,9 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
                 | K::NULL
                 | K::TRUE
                 | K::FALSE => {}
-                _ => level.operators += 1,
+                _ => level.operator_count += 1,
             },
-            _ => level.operators += 1,
+            _ => level.operator_count += 1,
         }
     }
     outer.iter().chain([&level]).map(NestingLevel::depth).sum()

@@ -22,13 +22,15 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         Expr::Function(function) => unqualified_name(&function.name),
         Expr::Cast { expr, data_type, .. } => match default_column_name(expr).as_str() {
             _ if is_cast_value(expr) => {
-                resolve_type(data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned()
+                resolve_type(data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
             }
-            "?column?" => resolve_type(data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned(),
+            "?column?" => {
+                resolve_type(data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
+            }
             name => name.to_owned(),
         },
         Expr::TypedString(typed) => {
-            resolve_type(&typed.data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned()
+            resolve_type(&typed.data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
         }
         Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => default_column_name(inner),
         Expr::CompoundFieldAccess { root, access_chain } => match access_chain.last() {

@@ -1,9 +1,12 @@
 //! Row sources: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
 
-use super::functions::items;
+use super::functions::as_array_items;
 use super::names::{schema_name, unqualified_name};
 use super::select::{COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, normalize_ident, pushdown_condition};
-use super::{CompiledExpr, Env, ExecutionData, Node, Result, Row, Rows, RowsFn, ScopeColumn, query_error, unsupported};
+use super::{
+    CompiledExpr, EvalContext, ExecutionData, PlanNode, Result, Row, Rows, RowsFn, ScopeColumn, query_error,
+    unsupported,
+};
 use crate::catalog::Scan;
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
@@ -60,11 +63,11 @@ impl Compiler<'_> {
         from: &[TableWithJoins],
         tests: &mut Vec<&Expr>,
         outer: Option<&Scope<'_>>,
-    ) -> Result<Node> {
+    ) -> Result<PlanNode> {
         // Count each table and join as one level of nesting, because at run time each join calls the row source to its
         // left.
         self.compile_nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
-            let mut all = Node { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
+            let mut all = PlanNode { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
             for table in from {
                 all = this.compile_join(all, &table.relation, None, tests, outer)?;
                 for join in &table.joins {
@@ -77,11 +80,11 @@ impl Compiler<'_> {
     }
 
     /// Applies the conditions that refer only to this node's columns.
-    fn push_down_filters(&mut self, node: Node, tests: &mut Vec<&Expr>) -> Result<Node> {
+    fn push_down_filters(&mut self, node: PlanNode, tests: &mut Vec<&Expr>) -> Result<PlanNode> {
         let mut ready = Vec::new();
         tests.retain(|test| {
             let (scans, windows) = (self.scans.len(), self.windows.len());
-            let compiled = self.expr(test, &Scope::new(&node.columns, None));
+            let compiled = self.compile_expr(test, &Scope::new(&node.columns, None));
             if let Ok(code) =
                 compiled.and_then(|code| if self.scans.len() == scans { Ok(code) } else { unsupported("") })
             {
@@ -96,7 +99,7 @@ impl Compiler<'_> {
             return Ok(node);
         }
         let (columns, run) = (node.columns, node.rows_fn);
-        let run = move |env: &Env<'_>| {
+        let run = move |env: &EvalContext<'_>| {
             let mut retained = Vec::new();
             for row in run(env)?.iter() {
                 let inner = env.with_row(row);
@@ -107,17 +110,17 @@ impl Compiler<'_> {
             }
             Ok(Rc::new(retained))
         };
-        Ok(Node { columns, rows_fn: Rc::new(run) })
+        Ok(PlanNode { columns, rows_fn: Rc::new(run) })
     }
 
     fn compile_join(
         &mut self,
-        left: Node,
+        left: PlanNode,
         right: &TableFactor,
         join_operator: Option<&JoinOperator>,
         tests: &[&Expr],
         outer: Option<&Scope<'_>>,
-    ) -> Result<Node> {
+    ) -> Result<PlanNode> {
         let (keeps_left, keeps_right, constraint) = match join_operator {
             None | Some(JoinOperator::CrossJoin(_)) => (false, false, &JoinConstraint::None),
             Some(JoinOperator::Join(on) | JoinOperator::Inner(on)) => (false, false, on),
@@ -128,7 +131,7 @@ impl Compiler<'_> {
         };
         let around = Scope::new(&left.columns, outer);
         let pushed = if join_operator.is_none() { tests } else { &[] };
-        let right = self.factor(right, pushed, &around)?;
+        let right = self.compile_table_factor(right, pushed, &around)?;
         let is_lateral = around.is_used.get();
         let columns = [&left.columns[..], &right.columns[..]].concat();
         if columns.len() > COLUMNS_MAX {
@@ -137,7 +140,7 @@ impl Compiler<'_> {
         let on = self.compile_join_constraint(constraint, &left.columns, &right.columns, &columns, outer)?;
         let widths = (left.columns.len(), right.columns.len());
         let (left, right) = (left.rows_fn, right.rows_fn);
-        let run = move |env: &Env<'_>| {
+        let run = move |env: &EvalContext<'_>| {
             let lefts = left(env)?;
             let once = if is_lateral { None } else { Some(right(&env.subquery_env())?) };
             let mut rows = Vec::new();
@@ -173,7 +176,7 @@ impl Compiler<'_> {
             }
             Ok(Rc::new(rows))
         };
-        Ok(Node { columns, rows_fn: Rc::new(run) })
+        Ok(PlanNode { columns, rows_fn: Rc::new(run) })
     }
 
     fn compile_join_constraint(
@@ -196,15 +199,15 @@ impl Compiler<'_> {
         };
         match constraint {
             JoinConstraint::None => Ok(Vec::new()),
-            JoinConstraint::On(test) => Ok(vec![self.expr(test, &Scope::new(both, outer))?]),
+            JoinConstraint::On(test) => Ok(vec![self.compile_expr(test, &Scope::new(both, outer))?]),
             JoinConstraint::Using(names) => names.iter().map(|name| same(&unqualified_name(name))).collect(),
             JoinConstraint::Natural | JoinConstraint::UsingAlias(..) => unsupported("write JOIN .. ON .."),
         }
     }
 
-    fn factor(&mut self, factor: &TableFactor, tests: &[&Expr], around: &Scope<'_>) -> Result<Node> {
+    fn compile_table_factor(&mut self, factor: &TableFactor, tests: &[&Expr], around: &Scope<'_>) -> Result<PlanNode> {
         match factor {
-            TableFactor::Table { name, alias, args: None, .. } => self.table(name, alias.as_ref(), tests),
+            TableFactor::Table { name, alias, args: None, .. } => self.compile_table(name, alias.as_ref(), tests),
             TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } => {
                 self.compile_table_function(name, &args.args, alias.as_ref(), *with_ordinality, around)
             }
@@ -212,14 +215,16 @@ impl Compiler<'_> {
                 self.compile_table_function(name, args, alias.as_ref(), *with_ordinality, around)
             }
             TableFactor::UNNEST { alias, array_exprs, with_ordinality, .. } => {
-                let sets =
-                    array_exprs.iter().map(|array| self.expr(array, around)).collect::<Result<Vec<CompiledExpr>>>()?;
-                let item = |code: &CompiledExpr| (code.ty.item().unwrap_or(PgType::TEXT), code.clone());
+                let sets = array_exprs
+                    .iter()
+                    .map(|array| self.compile_expr(array, around))
+                    .collect::<Result<Vec<CompiledExpr>>>()?;
+                let item = |code: &CompiledExpr| (code.ty.element_type().unwrap_or(PgType::TEXT), code.clone());
                 Ok(set_rows("unnest", sets.iter().map(item).collect(), alias.as_ref(), *with_ordinality))
             }
             TableFactor::Derived { subquery, alias, .. } => {
-                let node = self.query(subquery, Some(around))?;
-                Ok(Node { columns: apply_alias(node.columns, alias.as_ref(), ""), rows_fn: node.rows_fn })
+                let node = self.compile_query(subquery, Some(around))?;
+                Ok(PlanNode { columns: apply_alias(node.columns, alias.as_ref(), ""), rows_fn: node.rows_fn })
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 let node = self.compile_from(std::slice::from_ref(table_with_joins), &mut Vec::new(), Some(around))?;
@@ -227,13 +232,13 @@ impl Compiler<'_> {
                     Some(_) => apply_alias(node.columns, alias.as_ref(), ""),
                     None => node.columns,
                 };
-                Ok(Node { columns, rows_fn: node.rows_fn })
+                Ok(PlanNode { columns, rows_fn: node.rows_fn })
             }
             other => unsupported(format!("{other} is not supported as a row source")),
         }
     }
 
-    fn table(&mut self, name: &ObjectName, alias: Option<&TableAlias>, tests: &[&Expr]) -> Result<Node> {
+    fn compile_table(&mut self, name: &ObjectName, alias: Option<&TableAlias>, tests: &[&Expr]) -> Result<PlanNode> {
         let (schema, name) = (schema_name(name), unqualified_name(name));
         let known = self.ctes.iter().rposition(|(known, ..)| schema.is_none() && *known == name);
         if let Some(at) = known {
@@ -241,43 +246,43 @@ impl Compiler<'_> {
         }
         let named =
             |(column, ty): &(String, PgType)| ScopeColumn { table: String::new(), name: column.clone(), ty: *ty };
-        if let Some(relation) = self.catalog.find_relation(schema.as_deref(), &name) {
-            let columns = self.catalog.relations[relation].columns.iter().map(named).collect();
+        if let Some(relation_index) = self.catalog.find_relation(schema.as_deref(), &name) {
+            let columns = self.catalog.relations[relation_index].columns.iter().map(named).collect();
             let columns = apply_alias(columns, alias, &name);
             let mut constants = Compiler { depth: self.depth, size: self.size, ..Compiler::new(self.catalog) };
-            let mut constant = |expr: &Expr| constants.expr(expr, &Scope::new(&[], None)).ok()?.constant;
+            let mut constant = |expr: &Expr| constants.compile_expr(expr, &Scope::new(&[], None)).ok()?.constant;
             let conditions =
                 tests.iter().filter_map(|test| pushdown_condition(test, &columns, &mut constant)).collect();
             self.size = constants.size;
             let scan = self.scans.len();
-            self.scans.push(Scan { relation, conditions, limit: None });
-            return Ok(Node { columns, rows_fn: Rc::new(move |env| Ok(env.data.scans[scan].clone())) });
+            self.scans.push(Scan { relation_index, conditions, limit: None });
+            return Ok(PlanNode { columns, rows_fn: Rc::new(move |env| Ok(env.data.scanned_rows[scan].clone())) });
         }
-        let Some(table) = self.catalog.table(schema.as_deref(), &name) else {
+        let Some(table) = self.catalog.find_system_table(schema.as_deref(), &name) else {
             let name = schema.map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"));
             return query_error("42P01", format!("relation \"{name}\" does not exist"));
         };
         let columns = apply_alias(table.columns.iter().map(named).collect(), alias, &name);
         self.add_compiled_size(table.rows.len())?;
         let rows = Rc::new(table.rows.clone());
-        Ok(Node { columns, rows_fn: Rc::new(move |_| Ok(rows.clone())) })
+        Ok(PlanNode { columns, rows_fn: Rc::new(move |_| Ok(rows.clone())) })
     }
 
     /// Compiles a reference to the CTE at index `at`.
-    fn compile_cte_reference(&mut self, at: usize, alias: Option<&TableAlias>, name: &str) -> Result<Node> {
+    fn compile_cte_reference(&mut self, at: usize, alias: Option<&TableAlias>, name: &str) -> Result<PlanNode> {
         let (_, names, common) = self.ctes[at].clone();
         let mut node = match common {
-            CommonTableExpr::Rows(columns, rows_fn) => Node { columns, rows_fn },
+            CommonTableExpr::Rows(columns, rows_fn) => PlanNode { columns, rows_fn },
             CommonTableExpr::Query(query) => {
                 // A CTE sees only the CTEs defined before it.
                 let later = self.ctes.split_off(at);
-                let node = self.query(&query, None);
+                let node = self.compile_query(&query, None);
                 self.ctes.extend(later);
                 node?
             }
         };
         node.columns.iter_mut().zip(names).for_each(|(column, name)| column.name = name);
-        Ok(Node { columns: apply_alias(node.columns, alias, name), rows_fn: node.rows_fn })
+        Ok(PlanNode { columns: apply_alias(node.columns, alias, name), rows_fn: node.rows_fn })
     }
 
     /// Registers a CTE, compiling it now if it is recursive.
@@ -293,14 +298,14 @@ impl Compiler<'_> {
             self.ctes.push((name, names, CommonTableExpr::Query(Rc::new((*table.query).clone()))));
             return Ok(());
         }
-        let mut first = self.set(left, None)?;
+        let mut first = self.compile_set_expr(left, None)?;
         first.columns.iter_mut().zip(&names).for_each(|(column, name)| column.name.clone_from(name));
         let number = self.recursive_cte_count;
         self.recursive_cte_count += 1;
         let columns = first.columns.clone();
         let last: RowsFn = Rc::new(move |env| Ok(env.data.working_tables.borrow()[number].clone()));
         self.ctes.push((name.clone(), Vec::new(), CommonTableExpr::Rows(columns.clone(), last)));
-        let next = self.set(right, None)?;
+        let next = self.compile_set_expr(right, None)?;
         self.ctes.pop();
         if next.columns.len() != columns.len() {
             return query_error("42601", "each UNION query must have the same number of columns");
@@ -312,14 +317,15 @@ impl Compiler<'_> {
     }
 
     /// Compiles a set operation, a `VALUES` list or a parenthesized query.
-    pub(super) fn set(&mut self, body: &SetExpr, outer: Option<&Scope<'_>>) -> Result<Node> {
+    pub(super) fn compile_set_expr(&mut self, body: &SetExpr, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
         match body {
-            SetExpr::Query(query) => self.query(query, outer),
-            SetExpr::Select(_) => self.query(&wrap_in_query(body.clone()), outer),
-            SetExpr::Values(values) => self.values(values, outer),
+            SetExpr::Query(query) => self.compile_query(query, outer),
+            SetExpr::Select(_) => self.compile_query(&wrap_in_query(body.clone()), outer),
+            SetExpr::Values(values) => self.compile_values(values, outer),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                let (left, right) =
-                    self.compile_nested(1, |this| Ok((this.set(left, outer)?, this.set(right, outer)?)))?;
+                let (left, right) = self.compile_nested(1, |this| {
+                    Ok((this.compile_set_expr(left, outer)?, this.compile_set_expr(right, outer)?))
+                })?;
                 if left.columns.len() != right.columns.len() {
                     return query_error("42601", "each UNION query must have the same number of columns");
                 }
@@ -330,7 +336,7 @@ impl Compiler<'_> {
                 let columns: Vec<ScopeColumn> = left.columns.iter().zip(&right.columns).map(ty).collect();
                 let (op, is_all) = (*op, matches!(set_quantifier, SetQuantifier::All));
                 let (left, right, width) = (left.rows_fn, right.rows_fn, columns.len());
-                let run = move |env: &Env<'_>| {
+                let run = move |env: &EvalContext<'_>| {
                     let (a, b) = (left(env)?, right(env)?);
                     env.data.budget.charge_rows(a.len() + b.len(), width)?;
                     let mut rows: Vec<Row> = match op {
@@ -347,16 +353,17 @@ impl Compiler<'_> {
                     }
                     Ok(Rc::new(rows))
                 };
-                Ok(Node { columns, rows_fn: Rc::new(run) })
+                Ok(PlanNode { columns, rows_fn: Rc::new(run) })
             }
             other => unsupported(format!("{other} is not supported as a row source")),
         }
     }
 
-    fn values(&mut self, values: &Values, outer: Option<&Scope<'_>>) -> Result<Node> {
+    fn compile_values(&mut self, values: &Values, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
         let scope = Scope::new(&[], outer);
-        let row =
-            |row: &Vec<Expr>| row.iter().map(|value| self.expr(value, &scope)).collect::<Result<Vec<CompiledExpr>>>();
+        let row = |row: &Vec<Expr>| {
+            row.iter().map(|value| self.compile_expr(value, &scope)).collect::<Result<Vec<CompiledExpr>>>()
+        };
         let rows = values.rows.iter().map(|one| &one.content).map(row).collect::<Result<Vec<_>>>()?;
         let width = rows.first().map_or(0, Vec::len);
         if width == 0 || rows.iter().any(|row| row.len() != width) {
@@ -366,11 +373,11 @@ impl Compiler<'_> {
             |at: usize| rows.iter().map(|row| row[at].ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
         let column = |at| ScopeColumn { table: String::new(), name: format!("column{}", at + 1), ty: ty(at) };
         let columns = (0..width).map(column).collect();
-        let run = move |env: &Env<'_>| {
-            let row = |row: &Vec<CompiledExpr>| row.iter().map(|value| value.value(env)).collect::<Result<Row>>();
+        let run = move |env: &EvalContext<'_>| {
+            let row = |row: &Vec<CompiledExpr>| row.iter().map(|value| value.evaluate(env)).collect::<Result<Row>>();
             Ok(Rc::new(rows.iter().map(row).collect::<Result<Vec<Row>>>()?))
         };
-        Ok(Node { columns, rows_fn: Rc::new(run) })
+        Ok(PlanNode { columns, rows_fn: Rc::new(run) })
     }
 
     /// Compiles a function call in `FROM`. A set-returning function produces one row per element, and any other
@@ -382,7 +389,7 @@ impl Compiler<'_> {
         alias: Option<&TableAlias>,
         with_ordinality: bool,
         around: &Scope<'_>,
-    ) -> Result<Node> {
+    ) -> Result<PlanNode> {
         let code = self.compile_named_call(name, arguments, around)?;
         if let Some(columns) = super::functions::record_columns(&unqualified_name(name)) {
             let columns: Vec<ScopeColumn> = columns
@@ -390,15 +397,15 @@ impl Compiler<'_> {
                 .map(|(name, ty)| ScopeColumn { table: String::new(), name: (*name).to_owned(), ty: *ty })
                 .collect();
             let columns = apply_alias(columns, alias, &unqualified_name(name));
-            let run = move |env: &Env<'_>| {
-                let Datum::Array(items) = code.value(lateral_env(env))? else { return Ok(Rows::default()) };
+            let run = move |env: &EvalContext<'_>| {
+                let Datum::Array(items) = code.evaluate(lateral_env(env))? else { return Ok(Rows::default()) };
                 let row = |item: &Datum| match item {
                     Datum::Record(fields) => fields.iter().map(|(_, value)| value.clone()).collect(),
                     other => vec![other.clone()],
                 };
                 Ok(Rc::new(items.iter().map(row).collect()))
             };
-            return Ok(Node { columns, rows_fn: Rc::new(run) });
+            return Ok(PlanNode { columns, rows_fn: Rc::new(run) });
         }
         let one = match code.is_set {
             true => code,
@@ -413,12 +420,17 @@ impl Compiler<'_> {
 
 /// Returns the context in which the arguments of a function in `FROM` are evaluated. The arguments can refer to the
 /// current row of the sources listed before the function.
-fn lateral_env<'e>(env: &'e Env<'_>) -> &'e Env<'e> {
+fn lateral_env<'e>(env: &'e EvalContext<'_>) -> &'e EvalContext<'e> {
     env.outer.unwrap_or(env)
 }
 
 /// Builds rows from several set-returning expressions, one column per expression. Row N holds element N of each set.
-fn set_rows(name: &str, sets: Vec<(PgType, CompiledExpr)>, alias: Option<&TableAlias>, with_ordinality: bool) -> Node {
+fn set_rows(
+    name: &str,
+    sets: Vec<(PgType, CompiledExpr)>,
+    alias: Option<&TableAlias>,
+    with_ordinality: bool,
+) -> PlanNode {
     // A single column takes the name of its table.
     let table_name = alias.map_or_else(|| name.to_owned(), |alias| normalize_ident(&alias.name));
     let column =
@@ -427,9 +439,9 @@ fn set_rows(name: &str, sets: Vec<(PgType, CompiledExpr)>, alias: Option<&TableA
     if with_ordinality {
         columns.push(ScopeColumn { table: String::new(), name: "ordinality".to_owned(), ty: PgType::INT8 });
     }
-    let run = move |env: &Env<'_>| {
-        let sets = sets.iter().map(|(_, set)| set.value(lateral_env(env))).collect::<Result<Vec<Datum>>>()?;
-        let sets: Vec<&[Datum]> = sets.iter().map(|set| items(set).unwrap_or_default()).collect();
+    let run = move |env: &EvalContext<'_>| {
+        let sets = sets.iter().map(|(_, set)| set.evaluate(lateral_env(env))).collect::<Result<Vec<Datum>>>()?;
+        let sets: Vec<&[Datum]> = sets.iter().map(|set| as_array_items(set).unwrap_or_default()).collect();
         let count = sets.iter().map(|set| set.len()).max().unwrap_or(0);
         env.data.budget.charge_rows(count, sets.len())?;
         let row = |at: usize| {
@@ -441,7 +453,7 @@ fn set_rows(name: &str, sets: Vec<(PgType, CompiledExpr)>, alias: Option<&TableA
         };
         Ok(Rc::new((0..count).map(row).collect()))
     };
-    Node { columns: apply_alias(columns, alias, name), rows_fn: Rc::new(run) }
+    PlanNode { columns: apply_alias(columns, alias, name), rows_fn: Rc::new(run) }
 }
 
 /// Wraps a `SELECT` in a query without `ORDER BY`.
@@ -461,7 +473,13 @@ fn wrap_in_query(body: SetExpr) -> Query {
 }
 
 /// Evaluates a recursive CTE: runs `next` on the previous iteration's rows until it yields none.
-fn eval_recursive_cte(env: &Env<'_>, first: &Node, next: &Node, number: usize, is_all: bool) -> Result<Rows> {
+fn eval_recursive_cte(
+    env: &EvalContext<'_>,
+    first: &PlanNode,
+    next: &PlanNode,
+    number: usize,
+    is_all: bool,
+) -> Result<Rows> {
     let set = |data: &ExecutionData<'_>, rows: Rows| {
         let mut working = data.working_tables.borrow_mut();
         if working.len() <= number {

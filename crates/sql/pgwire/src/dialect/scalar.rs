@@ -143,7 +143,7 @@ pub(super) fn is_test(operator: &str) -> bool {
 }
 
 /// Evaluates a predicate operator. Returns `NULL` if either operand is `NULL`.
-pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
+pub(super) fn eval_predicate(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
     if a.is_null() || b.is_null() {
         return Ok(Datum::Null);
     }

@@ -1,8 +1,8 @@
 //! Compiles and runs `SELECT`: sources, joins, filters, grouping and ordering.
 
-use super::functions::GROUPING_ERROR;
+use super::functions::GROUPING_ERROR_SQLSTATE;
 use super::row_sources::first_occurrences;
-use super::{CompiledExpr, Env, Node, Result, Row, RowsFn, ScopeColumn, query_error, unsupported};
+use super::{CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error, unsupported};
 use crate::catalog::{Catalog, Scan};
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
@@ -53,7 +53,7 @@ pub(crate) struct Compiler<'c> {
     pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
     pub(super) recursive_cte_count: usize,
     /// The parameter types, when they are being inferred.
-    pub(super) parameters: Vec<Rc<Cell<PgType>>>,
+    pub(super) parameter_types: Vec<Rc<Cell<PgType>>>,
     /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<Window>,
     /// The current nesting depth, which [`Compiler::compile_nested`] limits. [`Compiler::add_compiled_size`] similarly
@@ -70,7 +70,7 @@ pub(crate) fn normalize_ident(ident: &Ident) -> String {
 /// A result row with its sort keys.
 type RowWithSortKeys = (Row, Vec<Datum>);
 
-type SortKeyRowsFn = Rc<dyn Fn(&Env<'_>) -> Result<Vec<RowWithSortKeys>>>;
+type SortKeyRowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Vec<RowWithSortKeys>>>;
 
 /// A window function's partition keys and sort keys. The flag is true for descending order.
 pub(crate) type Window = (Vec<CompiledExpr>, Vec<(CompiledExpr, bool)>);
@@ -88,14 +88,14 @@ impl<'c> Compiler<'c> {
             scans: Vec::new(),
             ctes: Vec::new(),
             recursive_cte_count: 0,
-            parameters: Vec::new(),
+            parameter_types: Vec::new(),
             windows: Vec::new(),
             depth: 0,
             size: 0,
         }
     }
 
-    pub(crate) fn query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
+    pub(crate) fn compile_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
         let known = self.ctes.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
@@ -107,7 +107,7 @@ impl<'c> Compiler<'c> {
         output
     }
 
-    fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
+    fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
         let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(OrderByKind::Expressions(by)) => by,
             Some(OrderByKind::All(_)) => return unsupported("ORDER BY ALL is not supported; list the columns"),
@@ -117,18 +117,18 @@ impl<'c> Compiler<'c> {
             .iter()
             .map(|one| (matches!(one.options.sort, Some(OrderBySort::Desc)), one.options.nulls_first))
             .collect();
-        let (limit, offset) = self.limits(query, outer)?;
+        let (limit, offset) = self.compile_limit_and_offset(query, outer)?;
         let first_scan = self.scans.len();
         let selected = match &*query.body {
-            SetExpr::Select(select) => self.select(select, by, outer)?,
+            SetExpr::Select(select) => self.compile_select(select, by, outer)?,
             body => {
-                let node = self.set(body, outer)?;
+                let node = self.compile_set_expr(body, outer)?;
                 let keys = self.compile_sort_keys(by, &node.columns, &node.columns)?;
                 let (columns, run) = (node.columns, node.rows_fn);
-                let run = move |env: &Env<'_>| {
+                let run = move |env: &EvalContext<'_>| {
                     let keyed = |row: &Row| {
                         let inner = env.with_row(row);
-                        Ok((row.clone(), keys.iter().map(|key| key.value(&inner)).collect::<Result<_>>()?))
+                        Ok((row.clone(), keys.iter().map(|key| key.evaluate(&inner)).collect::<Result<_>>()?))
                     };
                     let rows = run(env)?;
                     env.data.budget.charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
@@ -145,30 +145,30 @@ impl<'c> Compiler<'c> {
         {
             self.scans[first_scan].limit = usize::try_from(count).ok();
         }
-        let run = move |env: &Env<'_>| {
+        let run = move |env: &EvalContext<'_>| {
             let mut rows = (selected.rows_fn)(env)?;
             if !directions.is_empty() {
                 rows.sort_by(|(_, a), (_, b)| compare_sort_keys(a, b, &directions));
             }
             let count = |code: &Option<CompiledExpr>| -> Result<Option<usize>> {
-                let value = code.as_ref().map(|code| code.value(env)).transpose()?;
+                let value = code.as_ref().map(|code| code.evaluate(env)).transpose()?;
                 Ok(value.and_then(|value| value.as_int()).map(|count| usize::try_from(count).unwrap_or(0)))
             };
             let (from, most) = (count(&offset)?.unwrap_or(0), count(&limit)?.unwrap_or(usize::MAX));
             Ok(Rc::new(rows.into_iter().skip(from).take(most).map(|(row, _)| row).collect::<Vec<Row>>()))
         };
-        Ok(Node { columns: selected.columns, rows_fn: Rc::new(run) })
+        Ok(PlanNode { columns: selected.columns, rows_fn: Rc::new(run) })
     }
 
     /// Compiles `LIMIT` and `OFFSET`.
-    fn limits(
+    fn compile_limit_and_offset(
         &mut self,
         query: &Query,
         outer: Option<&Scope<'_>>,
     ) -> Result<(Option<CompiledExpr>, Option<CompiledExpr>)> {
         let scope = Scope::new(&[], outer);
         let mut code =
-            |expr: Option<&Expr>| expr.map(|expr| Ok(self.expr(expr, &scope)?.cast(PgType::INT8))).transpose();
+            |expr: Option<&Expr>| expr.map(|expr| Ok(self.compile_expr(expr, &scope)?.cast(PgType::INT8))).transpose();
         match &query.limit_clause {
             Some(LimitClause::LimitOffset { limit, offset, .. }) => {
                 Ok((code(limit.as_ref())?, code(offset.as_ref().map(|offset| &offset.value))?))
@@ -189,7 +189,7 @@ impl<'c> Compiler<'c> {
         by.iter()
             .map(|one| match self.result_column(&one.expr, result)? {
                 Some(at) => Ok(CompiledExpr::new(result[at].ty, move |env| Ok(env.row[at].clone()))),
-                None => self.expr(&one.expr, &scope),
+                None => self.compile_expr(&one.expr, &scope),
             })
             .collect()
     }
@@ -207,12 +207,18 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    fn select(&mut self, select: &Select, by: &[OrderByExpr], outer: Option<&Scope<'_>>) -> Result<CompiledSelect> {
+    fn compile_select(
+        &mut self,
+        select: &Select,
+        by: &[OrderByExpr],
+        outer: Option<&Scope<'_>>,
+    ) -> Result<CompiledSelect> {
         let mut tests = Vec::new();
         select.selection.iter().for_each(|test| collect_conjuncts(test, &mut tests));
         let from = self.compile_from(&select.from, &mut tests, outer)?;
         let plain = Scope::new(&from.columns, outer);
-        let tests = tests.into_iter().map(|test| self.expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
+        let tests =
+            tests.into_iter().map(|test| self.compile_expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported("GROUP BY ALL is not supported; list the columns");
         };
@@ -221,13 +227,14 @@ impl<'c> Compiler<'c> {
         let scans = self.scans.len();
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
-        let mut codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect::<Result<Vec<CompiledExpr>>>();
-        if codes.as_ref().is_err_and(|error| error.code == GROUPING_ERROR) {
+        let mut codes =
+            items.iter().map(|(_, expr)| self.compile_expr(expr, &scope)).collect::<Result<Vec<CompiledExpr>>>();
+        if codes.as_ref().is_err_and(|error| error.code == GROUPING_ERROR_SQLSTATE) {
             // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
             self.scans.truncate(scans);
             self.windows.clear();
-            codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect();
+            codes = items.iter().map(|(_, expr)| self.compile_expr(expr, &scope)).collect();
         }
         let (codes, is_grouped) = (codes?, scope.is_grouped);
         let windows = std::mem::replace(&mut self.windows, windows);
@@ -241,18 +248,18 @@ impl<'c> Compiler<'c> {
             .map(|one| match self.result_column(one, &columns) {
                 // In `GROUP BY`, a name that matches both an input column and a result column refers to the input
                 // column.
-                Ok(Some(at)) if !matches!(one, Expr::Identifier(_)) || self.expr(one, &plain).is_err() => {
-                    self.expr(&items[at].1, &plain)
+                Ok(Some(at)) if !matches!(one, Expr::Identifier(_)) || self.compile_expr(one, &plain).is_err() => {
+                    self.compile_expr(&items[at].1, &plain)
                 }
-                _ => self.expr(one, &plain),
+                _ => self.compile_expr(one, &plain),
             })
             .collect::<Result<Vec<CompiledExpr>>>()?;
-        let having = select.having.as_ref().map(|having| self.expr(having, &scope)).transpose()?;
+        let having = select.having.as_ref().map(|having| self.compile_expr(having, &scope)).transpose()?;
         let keys = by
             .iter()
             .map(|one| match self.result_column(&one.expr, &columns)? {
                 Some(at) => Ok(Err(at)),
-                None => self.expr(&one.expr, &scope).map(Ok),
+                None => self.compile_expr(&one.expr, &scope).map(Ok),
             })
             .collect::<Result<Vec<std::result::Result<CompiledExpr, usize>>>>()?;
         let is_distinct = match &select.distinct {
@@ -345,7 +352,7 @@ fn compare_sort_keys(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>
 
 /// The execution steps of a `SELECT`.
 struct SelectSteps {
-    from: Node,
+    from: PlanNode,
     tests: Vec<CompiledExpr>,
     groups: Vec<CompiledExpr>,
     is_grouped: bool,
@@ -358,7 +365,7 @@ struct SelectSteps {
 }
 
 impl SelectSteps {
-    fn run(&self, env: &Env<'_>) -> Result<Vec<RowWithSortKeys>> {
+    fn run(&self, env: &EvalContext<'_>) -> Result<Vec<RowWithSortKeys>> {
         let rows = (self.from.rows_fn)(env)?;
         let passes = |row: &&Row| -> Result<bool> {
             let inner = env.with_row(row);
@@ -377,16 +384,16 @@ impl SelectSteps {
             for group in self.group_rows(env, filtered)? {
                 let nothing = vec![Datum::Null; self.from.columns.len()];
                 let first = group.first().unwrap_or(&nothing);
-                let inner = Env { group: Some(&group), ..env.with_row(first) };
+                let inner = EvalContext { group: Some(&group), ..env.with_row(first) };
                 if self.having.as_ref().map_or(Ok(true), |having| having.is_true(&inner))? {
-                    self.items(&inner, &mut output)?;
+                    self.eval_select_list(&inner, &mut output)?;
                 }
             }
         } else {
             let numbers = self.window_row_numbers(env, &filtered)?;
             for (at, row) in filtered.iter().enumerate() {
                 let numbers: Vec<i64> = numbers.iter().map(|numbers| numbers[at]).collect();
-                self.items(&Env { window_values: &numbers, ..env.with_row(row) }, &mut output)?;
+                self.eval_select_list(&EvalContext { window_values: &numbers, ..env.with_row(row) }, &mut output)?;
             }
         }
         if self.is_distinct {
@@ -397,13 +404,13 @@ impl SelectSteps {
         Ok(output)
     }
 
-    fn group_rows(&self, env: &Env<'_>, rows: Vec<Row>) -> Result<Vec<Vec<Row>>> {
+    fn group_rows(&self, env: &EvalContext<'_>, rows: Vec<Row>) -> Result<Vec<Vec<Row>>> {
         if self.groups.is_empty() {
             return Ok(vec![rows]);
         }
         let mut keyed: Vec<(Vec<Datum>, Row)> = Vec::with_capacity(rows.len());
         for row in rows {
-            let key = self.groups.iter().map(|group| group.value(&env.with_row(&row))).collect::<Result<_>>()?;
+            let key = self.groups.iter().map(|group| group.evaluate(&env.with_row(&row))).collect::<Result<_>>()?;
             keyed.push((key, row));
         }
         let directions = vec![(false, None); self.groups.len()];
@@ -421,12 +428,12 @@ impl SelectSteps {
     }
 
     /// Evaluates the select list for one input row. Set-returning functions yield several rows.
-    fn items(&self, env: &Env<'_>, output: &mut Vec<RowWithSortKeys>) -> Result<()> {
-        let row = self.codes.iter().map(|code| code.value(env)).collect::<Result<Row>>()?;
+    fn eval_select_list(&self, env: &EvalContext<'_>, output: &mut Vec<RowWithSortKeys>) -> Result<()> {
+        let row = self.codes.iter().map(|code| code.evaluate(env)).collect::<Result<Row>>()?;
         let keys = |row: &Row| {
             env.data.budget.charge_rows(1, row.len() + self.keys.len())?;
             let key = |key: &std::result::Result<CompiledExpr, usize>| match key {
-                Ok(code) => code.value(env),
+                Ok(code) => code.evaluate(env),
                 Err(at) => Ok(row[*at].clone()),
             };
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
@@ -455,14 +462,14 @@ impl SelectSteps {
     }
 
     /// Computes each window function's row number for every row.
-    fn window_row_numbers(&self, env: &Env<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
+    fn window_row_numbers(&self, env: &EvalContext<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
         let mut all = Vec::new();
         for (parts, by) in &self.windows {
             let mut keyed = Vec::new();
             for (at, row) in rows.iter().enumerate() {
                 let inner = env.with_row(row);
                 let codes = parts.iter().chain(by.iter().map(|(code, _)| code));
-                keyed.push((codes.map(|code| code.value(&inner)).collect::<Result<Vec<Datum>>>()?, at));
+                keyed.push((codes.map(|code| code.evaluate(&inner)).collect::<Result<Vec<Datum>>>()?, at));
             }
             let mut directions = vec![(false, None); parts.len()];
             directions.extend(by.iter().map(|(_, descends)| (*descends, None)));

@@ -1,6 +1,6 @@
 //! Traversal of the syntax tree.
 
-use super::{Expression, ExpressionKind, Item, Select};
+use super::{Expression, ExpressionKind, Select, SelectItem};
 
 /// Calls `$look` on each child expression of `$kind`. The children are borrowed mutably if `$kind` is a mutable
 /// reference.
@@ -42,11 +42,11 @@ macro_rules! visit_parts {
                     $look(item);
                 }
             }
-            ExpressionKind::Case { operand, whens, else_result } => {
+            ExpressionKind::Case { operand, when_clauses, else_result } => {
                 if let Some(operand) = operand {
                     $look(operand);
                 }
-                for (when, then) in whens {
+                for (when, then) in when_clauses {
                     $look(when);
                     $look(then);
                 }
@@ -136,7 +136,7 @@ impl Select {
             join.on.for_each_subquery(see);
         }
         for (_, item) in items {
-            if let Item::Value(value, _) | Item::Fields(value) = item {
+            if let SelectItem::Value(value, _) | SelectItem::Fields(value) = item {
                 value.for_each_subquery(see);
             }
         }

@@ -7,7 +7,7 @@ use crate::expr::{Expr, ExprKind};
 use crate::types::Type;
 
 impl Compiler<'_> {
-    pub(super) fn field(&mut self, at: usize, a: &Expression, name: &str) -> Result<(ExprKind, Type)> {
+    pub(super) fn compile_field_access(&mut self, at: usize, a: &Expression, name: &str) -> Result<(ExprKind, Type)> {
         let a = self.compile(a)?;
         let Type::Struct(fields) = &a.ty else {
             return error_at(at, format!("-> requires a STRUCT, not {}", a.ty));

@@ -6,7 +6,7 @@ use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind, HigherOrderFn};
 use crate::types::Type;
 
-pub(super) fn higher_order_fn(name: &str) -> Option<HigherOrderFn> {
+pub(super) fn find_higher_order_fn(name: &str) -> Option<HigherOrderFn> {
     Some(match name {
         "TRANSFORM" => HigherOrderFn::Transform,
         "FILTER" => HigherOrderFn::Filter,
@@ -98,10 +98,10 @@ impl Compiler<'_> {
             let (found, expected) = (names.len(), parameters.len());
             return error_at(written.pos, format!("this lambda must have {expected} parameters, but has {found}"));
         }
-        let outer = self.locals.len();
-        self.locals.extend(names.iter().cloned().zip(parameters.iter().cloned()));
+        let outer = self.lambda_parameters.len();
+        self.lambda_parameters.extend(names.iter().cloned().zip(parameters.iter().cloned()));
         let body = self.compile(body);
-        self.locals.truncate(outer);
+        self.lambda_parameters.truncate(outer);
         body
     }
 }

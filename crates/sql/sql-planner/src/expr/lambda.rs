@@ -1,14 +1,21 @@
 //! `TRANSFORM`, `FILTER` and `REDUCE`, which call a lambda for each item of an array or each pair of a map.
 
-use crate::expr::{Expr, HigherOrderFn, Scope};
+use crate::expr::{EvalScope, Expr, HigherOrderFn};
 use crate::value::Value;
 
 /// Evaluates a higher-order function. `values` holds the collection and, for `REDUCE`, the initial value.
-pub(crate) fn eval_higher_order(walk: HigherOrderFn, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
+pub(crate) fn eval_higher_order(
+    walk: HigherOrderFn,
+    values: &[Value],
+    lambdas: &[Expr],
+    scope: EvalScope<'_>,
+) -> Value {
     let call = |lambda: &Expr, parameters: &[&Value]| -> Value {
-        let mut locals = scope.locals.to_vec();
+        let mut locals = scope.lambda_arguments.to_vec();
         locals.extend(parameters.iter().map(|value| (*value).clone()));
-        scope.budget.create(&lambda.ty, || lambda.eval(Scope { locals: &locals, ..scope }).into_owned())
+        scope
+            .budget
+            .create_value(&lambda.ty, || lambda.eval(EvalScope { lambda_arguments: &locals, ..scope }).into_owned())
     };
     let [first, ..] = lambdas else { return Value::Null };
     match (walk, values) {

@@ -34,7 +34,7 @@ impl Codec {
     }
 
     /// Returns the format name used in statements.
-    pub(crate) fn format(&self) -> &'static str {
+    pub(crate) fn format_name(&self) -> &'static str {
         match self.schema.kind() {
             SchemaType::Avro => "AVRO",
             SchemaType::Protobuf => "PROTOBUF",
@@ -43,15 +43,15 @@ impl Codec {
     }
 
     /// Returns the bytes that precede the data in a record: the schema ID and, for Protobuf, the message indexes.
-    pub(super) fn prefix(&self, id: i32) -> Vec<u8> {
+    pub(super) fn wire_prefix(&self, id: i32) -> Vec<u8> {
         match self.schema.kind() {
-            SchemaType::Protobuf => wire::frame(id, &wire::indexes(&self.message)),
-            SchemaType::Avro | SchemaType::Json => wire::frame(id, &[]),
+            SchemaType::Protobuf => wire::prefix_with_schema_id(id, &wire::encode_message_indexes(&self.message)),
+            SchemaType::Avro | SchemaType::Json => wire::prefix_with_schema_id(id, &[]),
         }
     }
 
     /// Decodes unprefixed data to JSON. Returns `None` if it was not written with this schema.
-    pub(super) fn read(&self, data: &[u8]) -> Option<String> {
+    pub(super) fn decode_to_json(&self, data: &[u8]) -> Option<String> {
         let decoded = match &*self.schema {
             // Return JSON Schema data unchanged, because parsing and reprinting it would round long decimals.
             Schema::Json(_) => return String::from_utf8(data.to_vec()).ok(),
@@ -79,7 +79,7 @@ impl Codec {
             (SchemaShape::Record(fields), _) if !json.is_null() => {
                 self.read_object(fields.iter().map(|field| (&field.name, &json[&field.name], &field.shape)), to)?;
             }
-            (SchemaShape::Scalar(ty), _) if !json.is_null() => scalar::read(self.schema.kind(), json, ty, to)?,
+            (SchemaShape::Scalar(ty), _) if !json.is_null() => scalar::decode_scalar(self.schema.kind(), json, ty, to)?,
             _ => to.push_str(&json.to_string()),
         }
         Some(())
@@ -155,8 +155,8 @@ impl Codec {
             (Value::Null, ..) if self.schema.kind() == SchemaType::Protobuf => {
                 to.push_str(scalar::protobuf_default(shape))
             }
-            (_, _, SchemaShape::Scalar(field)) => scalar::write(self.schema.kind(), value, ty, field, to)?,
-            _ => json::write(value, ty, TimeFormat::Numeric, to),
+            (_, _, SchemaShape::Scalar(field)) => scalar::encode_scalar(self.schema.kind(), value, ty, field, to)?,
+            _ => json::write_value(value, ty, TimeFormat::Numeric, to),
         }
         Ok(())
     }

@@ -4,16 +4,16 @@
 //! byte-identical. The first value is quoted unless it starts with a letter or digit. Any value is quoted if it
 //! contains the delimiter, a quote or a line break, or if its first character is `#` or comes before `#` in ASCII.
 
-use crate::cast::{format_double, read as read_value};
-use crate::encoding::{base64, read_base64};
+use crate::cast::{format_double, parse_value as read_value};
+use crate::encoding::{encode_base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn has(ty: &Type) -> bool {
+pub(super) fn supports_type(ty: &Type) -> bool {
     !matches!(ty, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Null)
 }
 
-pub(super) fn read(
+pub(super) fn decode_line(
     bytes: &[u8],
     delimiter: char,
     columns: &[(String, Type)],
@@ -22,19 +22,19 @@ pub(super) fn read(
 ) -> Option<()> {
     let mut rest = std::str::from_utf8(bytes).ok()?;
     for (at, (_, ty)) in columns.iter().enumerate() {
-        let (text, is_last) = field(&mut rest, delimiter)?;
+        let (text, is_last) = take_field(&mut rest, delimiter)?;
         if is_last != (at + 1 == columns.len()) {
             return None;
         }
         if is_needed(at) && !text.is_empty() {
-            found(at, value(&text, ty)?);
+            found(at, parse_field(&text, ty)?);
         }
     }
     Some(())
 }
 
 /// Consumes the next field and returns its text and whether it was the last in the line.
-fn field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
+fn take_field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     let mut text = String::new();
     if let Some(mut inner) = rest.strip_prefix('"') {
         loop {
@@ -58,7 +58,7 @@ fn field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     Some((text, is_last))
 }
 
-fn value(text: &str, ty: &Type) -> Option<Value> {
+fn parse_field(text: &str, ty: &Type) -> Option<Value> {
     Some(match ty {
         Type::Bytes => Value::Bytes(read_base64(text)?.into()),
         Type::Date => Value::Date(text.trim().parse().ok()?),
@@ -68,7 +68,7 @@ fn value(text: &str, ty: &Type) -> Option<Value> {
     })
 }
 
-pub(super) fn write(values: &[Value], delimiter: char, columns: &[(String, Type)]) -> Vec<u8> {
+pub(super) fn encode_line(values: &[Value], delimiter: char, columns: &[(String, Type)]) -> Vec<u8> {
     let mut line = String::new();
     for (at, (value, _)) in values.iter().zip(columns).enumerate() {
         if at > 0 {
@@ -82,7 +82,7 @@ pub(super) fn write(values: &[Value], delimiter: char, columns: &[(String, Type)
             Value::Double(number) => format_double(*number),
             Value::Decimal(number) => number.to_string(),
             Value::Text(text) => text.to_string(),
-            Value::Bytes(bytes) => base64(bytes),
+            Value::Bytes(bytes) => encode_base64(bytes),
             Value::Array(_) | Value::Map(_) | Value::Struct(_) => continue,
         };
         if needs_quotes(&text, delimiter, at == 0) {

@@ -3,11 +3,11 @@
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn has(ty: &Type) -> bool {
+pub(super) fn supports_type(ty: &Type) -> bool {
     matches!(ty, Type::Int | Type::BigInt | Type::Double | Type::String | Type::Bytes)
 }
 
-pub(super) fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
+pub(super) fn decode_value(bytes: &[u8], ty: &Type) -> Option<Value> {
     Some(match ty {
         Type::Int => Value::Int(i32::from_be_bytes(bytes.try_into().ok()?)),
         Type::BigInt => Value::BigInt(i64::from_be_bytes(bytes.try_into().ok()?)),
@@ -18,7 +18,7 @@ pub(super) fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
     })
 }
 
-pub(super) fn write(value: &Value) -> Option<Vec<u8>> {
+pub(super) fn encode_value(value: &Value) -> Option<Vec<u8>> {
     Some(match value {
         Value::Int(number) => number.to_be_bytes().to_vec(),
         Value::BigInt(number) => number.to_be_bytes().to_vec(),

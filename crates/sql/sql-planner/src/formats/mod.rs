@@ -15,7 +15,7 @@ use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 pub(crate) use codec::{Codec, field_index};
-pub use registry::Schemas;
+pub use registry::SchemaLookup;
 use registry::TopicSchemas;
 pub(crate) use registry::{Registry, SchemaOptions};
 pub use schema::SchemaToRegister;
@@ -65,7 +65,7 @@ impl KeyOrValue {
     }
 
     /// Returns the SQL option names for [`SchemaOptions`], in field order.
-    pub(crate) fn schema_options(self) -> [&'static str; 3] {
+    pub(crate) fn schema_option_names(self) -> [&'static str; 3] {
         match self {
             KeyOrValue::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
             KeyOrValue::Value => {
@@ -201,7 +201,7 @@ impl Layout {
     }
 
     /// Checks that the format can represent the columns.
-    pub(crate) fn check(&self, at: usize, is_key: bool) -> Result<()> {
+    pub(crate) fn check_columns_supported(&self, at: usize, is_key: bool) -> Result<()> {
         let side = if is_key { "key" } else { "value" };
         let Layout { format, columns, .. } = self;
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
@@ -217,7 +217,7 @@ impl Layout {
             ),
             Format::Kafka => match &columns[..] {
                 [] => Ok(()),
-                [(name, ty)] => match kafka::has(ty) {
+                [(name, ty)] => match kafka::supports_type(ty) {
                     true => Ok(()),
                     false => error_at(
                         at,
@@ -232,7 +232,7 @@ impl Layout {
                     )
                 }
             },
-            Format::Delimited(_) => match columns.iter().find(|(_, ty)| !delimited::has(ty)) {
+            Format::Delimited(_) => match columns.iter().find(|(_, ty)| !delimited::supports_type(ty)) {
                 Some((name, ty)) => {
                     error_at(at, format!("{name} is {ty}, which the DELIMITED format does not support; use JSON"))
                 }
@@ -252,7 +252,7 @@ impl Layout {
     /// Fetches the schema that `bytes` refers to, if any, so that [`Layout::decode`] finds it in the cache.
     pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), FormatError> {
         let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
-        registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch(bytes))
+        registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
     }
 
     /// Decodes the columns selected by `is_needed`. Returns `None` if the bytes do not match the layout.
@@ -266,15 +266,15 @@ impl Layout {
             Format::None => Some(()),
             Format::Kafka => match &self.columns[..] {
                 [(_, ty)] if is_needed(0) => {
-                    found(0, kafka::read(bytes, ty)?);
+                    found(0, kafka::decode_value(bytes, ty)?);
                     Some(())
                 }
                 _ => Some(()),
             },
-            Format::Delimited(delimiter) => delimited::read(bytes, delimiter, &self.columns, is_needed, found),
+            Format::Delimited(delimiter) => delimited::decode_line(bytes, delimiter, &self.columns, is_needed, found),
             Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), is_needed, found),
             Format::SchemaBased(_) => {
-                self.decode_json(Reader::new(&self.schemas.as_ref()?.read(bytes)?), is_needed, found)
+                self.decode_json(Reader::new(&self.schemas.as_ref()?.decode_to_json(bytes)?), is_needed, found)
             }
         }
     }
@@ -286,10 +286,10 @@ impl Layout {
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
         match &self.columns[..] {
-            [(_, ty)] if !self.is_wrapped => found(0, reader.value(ty).ok()?),
+            [(_, ty)] if !self.is_wrapped => found(0, reader.read_value(ty).ok()?),
             columns if reader.peek() == b'{' => {
                 let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty));
-                reader.fields(fields, is_needed, found).ok()?;
+                reader.read_fields(fields, is_needed, found).ok()?;
             }
             _ => return None,
         }
@@ -301,14 +301,14 @@ impl Layout {
     /// # Errors
     ///
     /// Fails if the schema cannot be found or the values do not match it.
-    pub(crate) fn write(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+    pub(crate) fn encode_for_topic(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, FormatError> {
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
-            return Ok(self.encode(values));
+            return Ok(self.encode_without_schema(values));
         };
         let in_subject = |reason: String| {
             format!("failed to serialize a record with the schema of subject {}: {reason}", schemas.subject)
         };
-        let target = schemas.target().map_err(|error| in_subject(error.into()))?;
+        let target = schemas.resolve_write_codec().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // Serializers encode an unwrapped `NULL` as a null key or value.
             [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
@@ -319,18 +319,18 @@ impl Layout {
     }
 
     /// Serializes column values in a format that needs no schema. Returns `None` for a null key.
-    pub(crate) fn encode(&self, values: &[Value]) -> Option<Vec<u8>> {
+    pub(crate) fn encode_without_schema(&self, values: &[Value]) -> Option<Vec<u8>> {
         match self.format {
             Format::None => None,
             // Without declared key columns, the key is null.
             Format::SchemaBased(_) if self.columns.is_empty() => None,
-            Format::Kafka => kafka::write(values.first()?),
-            Format::Delimited(delimiter) => Some(delimited::write(values, delimiter, &self.columns)),
+            Format::Kafka => kafka::encode_value(values.first()?),
+            Format::Delimited(delimiter) => Some(delimited::encode_line(values, delimiter, &self.columns)),
             Format::SchemaBased(name) => unreachable!("{name} needs a schema"),
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
-                    [(_, ty)] if !self.is_wrapped => json::write(&values[0], ty, TimeFormat::Numeric, &mut text),
+                    [(_, ty)] if !self.is_wrapped => json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text),
                     columns => {
                         let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values);
                         json::write_object(fields, TimeFormat::Numeric, &mut text);
@@ -349,12 +349,12 @@ impl Layout {
             Format::SchemaBased(_) => {
                 let mut values = vec![Value::Null; self.columns.len()];
                 self.decode_json(reader, |_| true, |at, value| values[at] = value)?;
-                self.write(&values).ok().flatten()
+                self.encode_for_topic(&values).ok().flatten()
             }
             Format::Json => Some(text.as_bytes().to_vec()),
-            Format::Delimited(_) if reader.peek() == b'"' => Some(reader.string().ok()?.as_bytes().to_vec()),
+            Format::Delimited(_) if reader.peek() == b'"' => Some(reader.read_string().ok()?.as_bytes().to_vec()),
             Format::Delimited(_) => Some(text.as_bytes().to_vec()),
-            Format::Kafka => kafka::write(&reader.value(&self.columns.first()?.1).ok()?),
+            Format::Kafka => kafka::encode_value(&reader.read_value(&self.columns.first()?.1).ok()?),
         }
     }
 
@@ -363,12 +363,12 @@ impl Layout {
         let mut text = String::new();
         match self.format {
             Format::None => return None,
-            Format::SchemaBased(_) => return self.schemas.as_ref()?.read(bytes),
+            Format::SchemaBased(_) => return self.schemas.as_ref()?.decode_to_json(bytes),
             Format::Json => text.push_str(std::str::from_utf8(bytes).ok()?),
             Format::Delimited(_) => json::write_string(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
                 let ty = &self.columns.first()?.1;
-                json::write(&kafka::read(bytes, ty)?, ty, TimeFormat::Numeric, &mut text);
+                json::write_value(&kafka::decode_value(bytes, ty)?, ty, TimeFormat::Numeric, &mut text);
             }
         }
         Some(text)

@@ -18,7 +18,7 @@ const CODECS_MAX: usize = 1000;
 
 /// Schema registry client. Methods fail if the registry cannot be queried.
 #[expect(clippy::missing_errors_doc, reason = "the errors are the same for all methods")]
-pub trait Schemas: Send + Sync {
+pub trait SchemaLookup: Send + Sync {
     /// Returns the schema with this ID. Called for every record, so implementations must cache known schemas.
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
 
@@ -35,7 +35,7 @@ type CodecKey = (i32, Vec<usize>);
 /// A schema registry client with a codec cache.
 #[derive(Clone)]
 pub(crate) struct Registry {
-    schemas: Arc<dyn Schemas>,
+    schemas: Arc<dyn SchemaLookup>,
     codecs: Arc<Mutex<BTreeMap<CodecKey, Arc<Codec>>>>,
 }
 
@@ -46,24 +46,24 @@ impl fmt::Debug for Registry {
 }
 
 impl Registry {
-    pub(crate) fn new(schemas: Arc<dyn Schemas>) -> Registry {
+    pub(crate) fn new(schemas: Arc<dyn SchemaLookup>) -> Registry {
         Registry { schemas, codecs: Arc::default() }
     }
 
     /// Looks up the schema that a key or value refers to. Fails if the registry cannot be queried.
-    pub(crate) fn fetch(&self, bytes: &[u8]) -> Result<(), FormatError> {
+    pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
         wire::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
     /// known schema.
-    pub(crate) fn read(&self, bytes: &[u8]) -> Option<(Arc<Codec>, String)> {
+    pub(crate) fn decode_to_json(&self, bytes: &[u8]) -> Option<(Arc<Codec>, String)> {
         let (id, data) = wire::split_schema_id(bytes)?;
         let schema = self.schemas.schema_by_id(id).ok()??;
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
         let (message, data) = if is_protobuf { wire::read_message_indexes(data)? } else { (Vec::new(), data) };
         let codec = self.codec((id, message), schema).ok()?;
-        let json = codec.read(data)?;
+        let json = codec.decode_to_json(data)?;
         Some((codec, json))
     }
 
@@ -85,7 +85,7 @@ impl Registry {
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
                 let unknown = || format!("schema {id} has no message {name}; specify a message that it defines");
-                schema.indexes(name).ok_or_else(unknown)?
+                schema.message_indexes(name).ok_or_else(unknown)?
             }
             (Schema::Protobuf(_), None) => vec![0],
             (Schema::Avro(_) | Schema::Json(_), _) => Vec::new(),
@@ -151,15 +151,15 @@ impl fmt::Debug for TopicSchemas {
 
 impl TopicSchemas {
     /// Decodes a key or value to JSON. Returns `None` if the bytes are invalid.
-    pub(super) fn read(&self, bytes: &[u8]) -> Option<String> {
+    pub(super) fn decode_to_json(&self, bytes: &[u8]) -> Option<String> {
         match &self.registry {
-            Some(registry) => registry.read(bytes).map(|(_, json)| json),
-            None => self.target().ok()?.codec.read(bytes),
+            Some(registry) => registry.decode_to_json(bytes).map(|(_, json)| json),
+            None => self.resolve_write_codec().ok()?.codec.decode_to_json(bytes),
         }
     }
 
     /// Returns the writer schema, resolving it on first use.
-    pub(super) fn target(&self) -> Result<Arc<WriteCodec>, FormatError> {
+    pub(super) fn resolve_write_codec(&self) -> Result<Arc<WriteCodec>, FormatError> {
         let mut target = self.target.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*target {
             return Ok(Arc::clone(known));
@@ -183,6 +183,6 @@ impl TopicSchemas {
         let fix = "register one, or declare the topic with PARTITIONS to generate it from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
         let codec = registry.codec_for_id(id, &self.options)?;
-        Ok(WriteCodec { prefix: codec.prefix(id), codec })
+        Ok(WriteCodec { prefix: codec.wire_prefix(id), codec })
     }
 }

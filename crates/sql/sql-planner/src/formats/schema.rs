@@ -17,8 +17,8 @@ pub struct SchemaToRegister {
 }
 
 /// The default Avro record name and Protobuf message name match those of ksqlDB.
-const RECORD: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
-const MESSAGE: &str = "ConnectDefault1";
+const DEFAULT_AVRO_RECORD_NAME: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
+const DEFAULT_PROTOBUF_MESSAGE_NAME: &str = "ConnectDefault1";
 
 /// Derives a schema from a layout's columns. Returns `None` if the format cannot represent one of them.
 pub(super) fn from_layout(
@@ -34,13 +34,20 @@ pub(super) fn from_layout(
     };
     let full_name = options.full_name.as_deref();
     let (kind, text) = match (format, &ty) {
-        ("JSON_SR", _) => (SchemaType::Json, json(&ty)?),
+        ("JSON_SR", _) => (SchemaType::Json, derive_json_schema(&ty)?),
         _ if !has_names(&ty) => return None,
-        ("AVRO", Type::Struct(fields)) => (SchemaType::Avro, avro_record(full_name.unwrap_or(RECORD), fields)?),
-        ("AVRO", _) => (SchemaType::Avro, avro(&ty, split_full_name(RECORD).1)?),
-        _ => {
-            (SchemaType::Protobuf, protobuf(full_name.unwrap_or(MESSAGE), &layout.columns, options.uses_wrapper_types)?)
+        ("AVRO", Type::Struct(fields)) => {
+            (SchemaType::Avro, avro_record(full_name.unwrap_or(DEFAULT_AVRO_RECORD_NAME), fields)?)
         }
+        ("AVRO", _) => (SchemaType::Avro, derive_avro_schema(&ty, split_full_name(DEFAULT_AVRO_RECORD_NAME).1)?),
+        _ => (
+            SchemaType::Protobuf,
+            derive_protobuf_schema(
+                full_name.unwrap_or(DEFAULT_PROTOBUF_MESSAGE_NAME),
+                &layout.columns,
+                options.uses_wrapper_types,
+            )?,
+        ),
     };
     Some(SchemaToRegister { subject: subject.to_owned(), kind, text })
 }
@@ -72,7 +79,7 @@ fn quote_json(text: &str) -> String {
 fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
     let (namespace, name) = split_full_name(full_name);
     let field = |(field, ty): &(String, Type)| {
-        let ty = avro(ty, &format!("{name}_{field}"))?;
+        let ty = derive_avro_schema(ty, &format!("{name}_{field}"))?;
         Some(format!("{{\"name\":\"{field}\",\"type\":[\"null\",{ty}],\"default\":null}}"))
     };
     let fields = fields.iter().map(field).collect::<Option<Vec<String>>>()?.join(",");
@@ -81,7 +88,7 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
 }
 
 /// Returns the Avro schema for a type. `name` is used if the type is or contains a record.
-fn avro(ty: &Type, name: &str) -> Option<String> {
+fn derive_avro_schema(ty: &Type, name: &str) -> Option<String> {
     let logical = |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
     Some(match ty {
         Type::Boolean => "\"boolean\"".to_owned(),
@@ -96,19 +103,19 @@ fn avro(ty: &Type, name: &str) -> Option<String> {
         Type::Date => logical("int", "date"),
         Type::Time => logical("int", "time-millis"),
         Type::Timestamp => logical("long", "timestamp-millis"),
-        Type::Array(ty) => format!("{{\"type\":\"array\",\"items\":[\"null\",{}]}}", avro(ty, name)?),
+        Type::Array(ty) => format!("{{\"type\":\"array\",\"items\":[\"null\",{}]}}", derive_avro_schema(ty, name)?),
         Type::Map(key, ty) if **key == Type::String => {
-            format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", avro(ty, name)?)
+            format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", derive_avro_schema(ty, name)?)
         }
         Type::Struct(fields) => avro_record(name, fields)?,
         _ => return None,
     })
 }
 
-fn protobuf(full_name: &str, fields: &[(String, Type)], uses_wrapper_types: bool) -> Option<String> {
+fn derive_protobuf_schema(full_name: &str, fields: &[(String, Type)], uses_wrapper_types: bool) -> Option<String> {
     let (package, name) = split_full_name(full_name);
     let mut file = ProtoFile { imports: BTreeSet::new(), uses_wrapper_types };
-    let message = file.message(name, fields)?;
+    let message = file.message_definition(name, fields)?;
     let package = package.map(|package| format!("package {package};\n")).unwrap_or_default();
     let imports: String = file.imports.iter().map(|path| format!("import \"{path}.proto\";\n")).collect();
     Some(format!("syntax = \"proto3\";\n{package}{imports}\n{message}"))
@@ -123,7 +130,7 @@ struct ProtoFile {
 impl ProtoFile {
     /// Returns a message definition. Scalars are `optional` or wrapped, so that readers can distinguish `NULL` from
     /// zero.
-    fn message(&mut self, name: &str, fields: &[(String, Type)]) -> Option<String> {
+    fn message_definition(&mut self, name: &str, fields: &[(String, Type)]) -> Option<String> {
         let mut body = String::new();
         for (number, (field, ty)) in (1..).zip(fields) {
             let item = match ty {
@@ -132,7 +139,7 @@ impl ProtoFile {
             };
             let item_name = self.type_name(item, field)?;
             if let Type::Struct(fields) = item {
-                body.push_str(&self.message(&item_name, fields)?);
+                body.push_str(&self.message_definition(&item_name, fields)?);
             }
             let declared = match (ty, scalar_type_names(ty)) {
                 (Type::Array(_), _) => format!("repeated {item_name}"),
@@ -192,14 +199,14 @@ fn scalar_type_names(ty: &Type) -> Option<(&'static str, &'static str)> {
 
 fn json_object(fields: &[(String, Type)]) -> Option<String> {
     let field = |(at, (name, ty)): (usize, &(String, Type))| {
-        let ty = json(ty)?;
+        let ty = derive_json_schema(ty)?;
         Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}", quote_json(name)))
     };
     let fields = fields.iter().enumerate().map(field).collect::<Option<Vec<String>>>()?.join(",");
     Some(format!("{{\"type\":\"object\",\"properties\":{{{fields}}}}}"))
 }
 
-fn json(ty: &Type) -> Option<String> {
+fn derive_json_schema(ty: &Type) -> Option<String> {
     let plain = |ty: &str, connect: &str| format!("{{\"type\":\"{ty}\",\"connect.type\":\"{connect}\"}}");
     let logical = |ty: &str, connect: &str, title: &str| {
         let title = format!("\"title\":\"org.apache.kafka.connect.data.{title}\"");
@@ -221,12 +228,15 @@ fn json(ty: &Type) -> Option<String> {
         Type::Time => logical("integer", "int32", "Time"),
         Type::Timestamp => logical("integer", "int64", "Timestamp"),
         Type::Array(ty) => {
-            format!("{{\"type\":\"array\",\"items\":{{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}", json(ty)?)
+            format!(
+                "{{\"type\":\"array\",\"items\":{{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}",
+                derive_json_schema(ty)?
+            )
         }
         Type::Map(key, ty) if **key == Type::String => format!(
             "{{\"type\":\"object\",\"connect.type\":\"map\",\"additionalProperties\":\
              {{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}",
-            json(ty)?
+            derive_json_schema(ty)?
         ),
         Type::Struct(fields) => json_object(fields)?,
         _ => return None,

@@ -59,7 +59,7 @@ impl SchemaShape {
             Schema::Json(schema) => json::from_json_schema(&parsed(schema.to_json_text())?, &mut walk),
             Schema::Protobuf(schema) => {
                 let found = schema.message(message).ok_or("the schema does not define the requested message")?;
-                protobuf::record(&found, &mut walk)
+                protobuf::message_shape(&found, &mut walk)
             }
         };
         if walk.node_count > MAX_NODES {
@@ -75,14 +75,14 @@ impl SchemaShape {
             SchemaShape::Scalar(ty) => ty.clone(),
             SchemaShape::Array(item) => Type::array(item.to_type(case)),
             SchemaShape::Map(key, value) => Type::map(key.clone(), value.to_type(case)),
-            SchemaShape::Record(fields) => Type::Struct(columns(fields, case).into()),
+            SchemaShape::Record(fields) => Type::Struct(fields_to_columns(fields, case).into()),
             SchemaShape::Json => Type::String,
         }
     }
 }
 
 /// Converts fields to columns. Names that differ only in case keep their spelling, so that column names stay unique.
-fn columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
+fn fields_to_columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     let column = |field: &Field| {
         let is_unique = fields.iter().filter(|other| other.name.eq_ignore_ascii_case(&field.name)).count() == 1;
         let name =
@@ -94,7 +94,7 @@ fn columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
 
 /// Returns the shape of a decimal. A schema that allows more digits than SQL supports is accepted, but a value that
 /// actually has that many digits cannot be read.
-fn decimal(precision: Option<u32>, scale: u32) -> SchemaShape {
+fn decimal_shape(precision: Option<u32>, scale: u32) -> SchemaShape {
     if scale > MAX_PRECISION {
         return SchemaShape::Json;
     }

@@ -1,7 +1,7 @@
 //! In-memory schema registry for testing SQL statements. Does not check compatibility.
 
-use super::{SchemaToRegister, Schemas};
-use schema_formats::{Invalid, Schema};
+use super::{SchemaLookup, SchemaToRegister};
+use schema_formats::{Schema, ValidationError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -22,7 +22,7 @@ impl TestRegistry {
     /// # Errors
     ///
     /// Fails if the schema cannot be parsed.
-    pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, Invalid> {
+    pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, ValidationError> {
         // Print the schema and parse it again, because a real registry stores its own form of the text, and that form
         // must behave the same.
         let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
@@ -40,7 +40,7 @@ impl TestRegistry {
     /// # Errors
     ///
     /// Fails if a schema cannot be parsed.
-    pub fn register_if_absent(&self, source: &crate::Source) -> Result<(), Invalid> {
+    pub fn register_if_absent(&self, source: &crate::Source) -> Result<(), ValidationError> {
         let mut absent =
             source.writer_schemas().filter(|schema| !self.lock_state().subjects.contains_key(&schema.subject));
         absent.try_for_each(|schema| self.register(schema, None).map(drop))
@@ -51,7 +51,7 @@ impl TestRegistry {
     }
 }
 
-impl Schemas for TestRegistry {
+impl SchemaLookup for TestRegistry {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, crate::FormatError> {
         Ok(self.lock_state().schemas.get(&id).cloned())
     }

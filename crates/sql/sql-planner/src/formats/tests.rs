@@ -7,7 +7,7 @@ use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
 
 /// Returns a catalog whose registry contains these Avro schemas, with IDs starting at 1.
-fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
+fn catalog_with_schemas(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     let registry = Arc::new(TestRegistry::default());
     for (subject, text) in schemas {
         let schema =
@@ -17,40 +17,50 @@ fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
 }
 
-fn run(catalog: &mut Catalog, statement: &str) -> StatementOutcome {
+fn execute_statement(catalog: &mut Catalog, statement: &str) -> StatementOutcome {
     catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_source(statement)))
 }
 
 const FARE_SCHEMA: &str = r#"{"type": "record", "name": "R", "fields": [
     {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}]}"#;
 /// Schema ID 1, followed by the two-byte unscaled value 1250.
-const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
+const ENCODED_FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
 
 /// Regression test: the column's scale was used instead of the schema's, which turned 12.50 into 0.1250.
 #[test]
 fn avro_decimal_is_decoded_with_schema_scale_not_column_scale() {
-    let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA)]);
-    run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    let StatementOutcome::Transient(select_query) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else {
+    let (mut catalog, _) = catalog_with_schemas(&[("r-value", FARE_SCHEMA)]);
+    execute_statement(
+        &mut catalog,
+        "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')",
+    );
+    let StatementOutcome::Transient(select_query) =
+        execute_statement(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5")
+    else {
         panic!("expected a transient query")
     };
     let mut driver = TestDriver::new(&select_query.topology().expect("the topology should build"));
-    driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() }).expect("read");
-    assert_eq!(driver.read_records(crate::TransientQuery::TOPIC).len(), 1);
-    let StatementOutcome::Insert(written) = run(&mut catalog, "INSERT INTO r VALUES (12.5)") else {
+    driver
+        .pipe_record("r", TestRecord { value: Some(ENCODED_FARE_12_50.to_vec()), ..TestRecord::default() })
+        .expect("read");
+    assert_eq!(driver.read_records(crate::TransientQuery::OUTPUT_TOPIC).len(), 1);
+    let StatementOutcome::Insert(written) = execute_statement(&mut catalog, "INSERT INTO r VALUES (12.5)") else {
         panic!("expected an inserted record")
     };
-    assert_eq!(written.value.as_deref(), Some(&FARE_12_50[..]));
+    assert_eq!(written.value.as_deref(), Some(&ENCODED_FARE_12_50[..]));
 }
 
 #[test]
 fn protobuf_decimals_and_times_use_kafka_connect_messages() {
-    let (mut catalog, registry) = catalog(&[]);
+    let (mut catalog, registry) = catalog_with_schemas(&[]);
     let columns = "d DECIMAL(4, 2), day DATE, t TIME, ts TIMESTAMP";
-    run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
+    execute_statement(
+        &mut catalog,
+        &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"),
+    );
     registry.register_if_absent(catalog.source("P").expect("declared")).expect("the schema should register");
     let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
-    let StatementOutcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else {
+    let StatementOutcome::Insert(InsertedRecord { value, .. }) = execute_statement(&mut catalog, insert) else {
         panic!("expected an inserted record")
     };
     let expected: [&[u8]; 5] = [
@@ -61,25 +71,34 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         &[0x22, 2, 0x08, 7],
     ];
     assert_eq!(value, Some(expected.concat()));
-    run(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
-    assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
+    execute_statement(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
+    assert_eq!(
+        catalog.source("AGAIN").expect("declared").format_columns(),
+        catalog.source("P").expect("declared").format_columns()
+    );
     // When a stream is inferred from an undeclared topic, each field of a Protobuf key becomes a key column, as in a
     // declared stream. A stored declaration has no other way to represent such a key.
     catalog
         .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
         .expect("the registry lookup should succeed");
-    assert!(catalog.source("GUESSED").expect("guessed").schema().starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY"));
+    assert!(
+        catalog
+            .source("GUESSED")
+            .expect("guessed")
+            .format_columns()
+            .starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY")
+    );
 }
 
 #[test]
 fn undeclared_topic_infers_columns_from_schemas() {
-    let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA), ("r-key", "\"int\"")]);
+    let (mut catalog, _) = catalog_with_schemas(&[("r-value", FARE_SCHEMA), ("r-key", "\"int\"")]);
     catalog
-        .infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))])
+        .infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&ENCODED_FARE_12_50))])
         .expect("the registry lookup should succeed");
-    assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
+    assert_eq!(catalog.source("R").expect("guessed").format_columns(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
     // A stream derived from the inferred stream also uses Avro.
-    run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
+    execute_statement(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
     let written = catalog.source("DEAR").expect("made").writer_schemas().last().expect("the schema should register");
     assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
 }
@@ -88,26 +107,26 @@ fn undeclared_topic_infers_columns_from_schemas() {
 /// registered after the stream was declared.
 #[test]
 fn schema_registered_later_adds_no_columns_to_declaration() {
-    let (mut before, _) = catalog(&[]);
-    run(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
-    let (mut later, _) = catalog(&[("r-key", "\"int\"")]);
+    let (mut before, _) = catalog_with_schemas(&[]);
+    execute_statement(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
+    let (mut later, _) = catalog_with_schemas(&[("r-key", "\"int\"")]);
     later.restore(&before.source("R").expect("declared").declaration()).expect("the declaration should restore");
-    assert_eq!(later.source("R").expect("restored").schema(), "`N` INTEGER");
+    assert_eq!(later.source("R").expect("restored").format_columns(), "`N` INTEGER");
 }
 
 /// Keys must be compared by their decoded value, because another producer may write an equal key with a different
 /// schema and therefore different bytes.
 #[test]
 fn schema_based_keys_are_compared_by_value() {
-    let (mut catalog, registry) = catalog(&[("t-key", "\"int\""), ("other-key", r#"["null", "int"]"#)]);
+    let (mut catalog, registry) = catalog_with_schemas(&[("t-key", "\"int\""), ("other-key", r#"["null", "int"]"#)]);
     let with = "KAFKA_TOPIC = 't', KEY_FORMAT = 'AVRO', VALUE_FORMAT = 'JSON'";
-    run(&mut catalog, &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH ({with})"));
+    execute_statement(&mut catalog, &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH ({with})"));
     let keys = [vec![0, 0, 0, 0, 1, 14], vec![0, 0, 0, 0, 2, 2, 14]];
     let table = catalog.source("T").expect("declared");
     assert_eq!(table.canonical_key(&keys[0]), table.canonical_key(&keys[1]));
     assert_eq!(table.canonical_key(b"7"), None);
     let statement = "CREATE TABLE sums AS SELECT id, SUM(n) AS n FROM t GROUP BY id";
-    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else {
+    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, statement) else {
         panic!("expected a persistent query")
     };
     registry.register_if_absent(&query.into).expect("the schema should register");
@@ -125,11 +144,14 @@ fn schema_based_keys_are_compared_by_value() {
 /// record could then be joined in a different partition than its table row, and found no match.
 #[test]
 fn table_with_schema_based_keys_is_repartitioned_for_join() {
-    let (mut catalog, _) = catalog(&[]);
-    run(&mut catalog, "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')");
-    run(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
+    let (mut catalog, _) = catalog_with_schemas(&[]);
+    execute_statement(
+        &mut catalog,
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')",
+    );
+    execute_statement(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
     let statement = "CREATE STREAM o AS SELECT s.id, n FROM s JOIN t ON s.id = t.id";
-    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else {
+    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, statement) else {
         panic!("expected a persistent query")
     };
     let topology = query.topology("app").expect("the topology should build");
@@ -143,7 +165,7 @@ fn table_with_schema_based_keys_is_repartitioned_for_join() {
 
 struct UnreachableRegistry;
 
-impl crate::Schemas for UnreachableRegistry {
+impl crate::SchemaLookup for UnreachableRegistry {
     fn schema_by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
         Err("no answer".into())
     }
@@ -162,12 +184,14 @@ impl crate::Schemas for UnreachableRegistry {
 #[test]
 fn query_fails_instead_of_skipping_records_when_schema_registry_is_unreachable() {
     let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(UnreachableRegistry));
-    run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    let StatementOutcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else {
+    execute_statement(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
+    let StatementOutcome::Persistent(query) = execute_statement(&mut catalog, "CREATE STREAM o AS SELECT * FROM r")
+    else {
         panic!("expected a persistent query")
     };
     let mut driver = TestDriver::new(&query.topology("app").expect("the topology should build"));
-    let piped = driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() });
+    let piped =
+        driver.pipe_record("r", TestRecord { value: Some(ENCODED_FARE_12_50.to_vec()), ..TestRecord::default() });
     assert!(piped.is_err_and(|error| error.to_string().contains("no answer")));
 }
 
@@ -178,7 +202,7 @@ fn exponentially_expanding_schema_is_rejected() {
         format!(r#"{{"type": "record", "name": "R{level}", "fields": [{fields}]}}"#)
     };
     let schema = (1..20).fold(r#"{"type": "record", "name": "R0", "fields": []}"#.to_owned(), level);
-    let (mut catalog, _) = catalog(&[("r-value", &schema)]);
+    let (mut catalog, _) = catalog_with_schemas(&[("r-value", &schema)]);
     let error = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     assert!(error.expect_err("an oversized schema should be rejected").message.contains("more than 100000 nodes"));
 }

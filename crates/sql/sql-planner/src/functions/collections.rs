@@ -21,22 +21,22 @@ pub(super) const ALL: &[Function] = &[
     })
     .accepting_null(),
     Function::new("ARRAY_LENGTH", "ARRAY<T> -> INT", "the number of elements", |a, _| {
-        Some(Value::Int(items(&a[0])?.len() as i32))
+        Some(Value::Int(as_array_items(&a[0])?.len() as i32))
     }),
     Function::new("ARRAY_CONTAINS", "ARRAY<T>, T -> BOOLEAN", "whether the array contains the value", |a, _| {
-        Some(items(&a[0])?.contains(&a[1]).into())
+        Some(as_array_items(&a[0])?.contains(&a[1]).into())
     })
     .accepting_null(),
     Function::new("ARRAY_DISTINCT", "ARRAY<T> -> ARRAY<T>", "the distinct elements", |a, _| {
-        Some(distinct(items(&a[0])?.iter()))
+        Some(distinct(as_array_items(&a[0])?.iter()))
     }),
     Function::new(
         "ARRAY_EXCEPT",
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
         "the distinct elements of the first array that are not in the second",
         |a, _| {
-            let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
-            Some(distinct(items(&a[0])?.iter().filter(|item| !other.contains(item))))
+            let other: BTreeSet<&Value> = as_array_items(&a[1])?.iter().collect();
+            Some(distinct(as_array_items(&a[0])?.iter().filter(|item| !other.contains(item))))
         },
     ),
     Function::new(
@@ -44,18 +44,18 @@ pub(super) const ALL: &[Function] = &[
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
         "the distinct elements that are in both arrays",
         |a, _| {
-            let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
-            Some(distinct(items(&a[0])?.iter().filter(|item| other.contains(item))))
+            let other: BTreeSet<&Value> = as_array_items(&a[1])?.iter().collect();
+            Some(distinct(as_array_items(&a[0])?.iter().filter(|item| other.contains(item))))
         },
     ),
     Function::new(
         "ARRAY_UNION",
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
         "the distinct elements that are in either array",
-        |a, _| Some(distinct(items(&a[0])?.iter().chain(items(&a[1])?))),
+        |a, _| Some(distinct(as_array_items(&a[0])?.iter().chain(as_array_items(&a[1])?))),
     ),
     Function::new("ARRAY_CONCAT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "the concatenation of both arrays", |a, _| {
-        let all: Vec<Value> = a.iter().filter_map(items).flatten().cloned().collect();
+        let all: Vec<Value> = a.iter().filter_map(as_array_items).flatten().cloned().collect();
         if a.iter().all(Value::is_null) { None } else { Some(all.into()) }
     })
     .accepting_null(),
@@ -63,14 +63,14 @@ pub(super) const ALL: &[Function] = &[
         "ARRAY_REMOVE",
         "ARRAY<T>, T -> ARRAY<T>",
         "the array without the elements equal to the value",
-        |a, _| Some(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect::<Vec<_>>().into()),
+        |a, _| Some(as_array_items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect::<Vec<_>>().into()),
     )
     .accepting_null(),
     Function::new("ARRAY_MAX", "ARRAY<T> -> T", "the largest element", |a, _| {
-        items(&a[0])?.iter().filter(|item| !item.is_null()).max().cloned()
+        as_array_items(&a[0])?.iter().filter(|item| !item.is_null()).max().cloned()
     }),
     Function::new("ARRAY_MIN", "ARRAY<T> -> T", "the smallest element", |a, _| {
-        items(&a[0])?.iter().filter(|item| !item.is_null()).min().cloned()
+        as_array_items(&a[0])?.iter().filter(|item| !item.is_null()).min().cloned()
     }),
     Function::new(
         "ARRAY_SORT",
@@ -78,7 +78,7 @@ pub(super) const ALL: &[Function] = &[
         "the elements in ascending order, or descending with 'DESC'",
         |a, _| {
             let (mut nulls, mut sorted): (Vec<Value>, Vec<Value>) =
-                items(&a[0])?.iter().cloned().partition(Value::is_null);
+                as_array_items(&a[0])?.iter().cloned().partition(Value::is_null);
             sorted.sort();
             if str_arg(a, 1).to_ascii_uppercase().starts_with("DESC") {
                 sorted.reverse();
@@ -92,7 +92,7 @@ pub(super) const ALL: &[Function] = &[
         "ARRAY<T>, INT, INT -> ARRAY<T>",
         "the elements between two positions, counted from 1",
         |a, _| {
-            let items = items(&a[0])?;
+            let items = as_array_items(&a[0])?;
             let place = |at: usize| Some(usize::try_from(i64_arg(a, at)?).unwrap_or(0).min(items.len()));
             let (from, to) = (place(1)?.saturating_sub(1), place(2)?);
             Some(items.get(from..to).unwrap_or_default().to_vec().into())
@@ -123,7 +123,7 @@ pub(super) const ALL: &[Function] = &[
     )
     .accepting_null(),
     Function::new("AS_MAP", "ARRAY<K>, ARRAY<V> -> MAP<K, V>", "a map built from arrays of keys and values", |a, _| {
-        Some(Value::map(items(&a[0])?.iter().cloned().zip(items(&a[1])?.iter().cloned())))
+        Some(Value::map(as_array_items(&a[0])?.iter().cloned().zip(as_array_items(&a[1])?.iter().cloned())))
     }),
     Function::new(
         "ENTRIES",
@@ -134,7 +134,7 @@ pub(super) const ALL: &[Function] = &[
             Some(map_entries(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
         },
     ),
-    Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).rows(),
+    Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).returning_rows(),
     Function::new(
         "CUBE_EXPLODE",
         "ARRAY<T> -> ARRAY<T>",
@@ -142,10 +142,10 @@ pub(super) const ALL: &[Function] = &[
         cube,
     )
     .with_result_bytes(cube_result_bytes)
-    .rows(),
+    .returning_rows(),
 ];
 
-fn items(value: &Value) -> Option<&[Value]> {
+fn as_array_items(value: &Value) -> Option<&[Value]> {
     match value {
         Value::Array(items) => Some(items),
         _ => None,
@@ -188,7 +188,7 @@ fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
 }
 
 fn cube_result_bytes(arguments: &[Value]) -> usize {
-    let items = items(&arguments[0]).unwrap_or_default();
+    let items = as_array_items(&arguments[0]).unwrap_or_default();
     let choices = items.iter().filter(|item| !item.is_null()).count();
     size_of_val(items) << choices.min(13)
 }
@@ -196,7 +196,7 @@ fn cube_result_bytes(arguments: &[Value]) -> usize {
 /// Returns every array that can be formed by replacing any subset of the input array's items with `NULL`. Items that
 /// are already `NULL` do not produce duplicates.
 fn cube(arguments: &[Value], _: &Type) -> Option<Value> {
-    let items = items(&arguments[0])?;
+    let items = as_array_items(&arguments[0])?;
     let mut rows = vec![Vec::new()];
     for item in items {
         let choices = if item.is_null() { vec![Value::Null] } else { vec![Value::Null, item.clone()] };

@@ -2,7 +2,7 @@
 
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
-use crate::time::{Pattern, convert_zone, date, epoch_days, lookup_zone};
+use crate::time::{DateTimePattern, convert_zone, date_from_epoch_days, epoch_days, lookup_zone};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
@@ -10,18 +10,22 @@ use jiff::tz::TimeZone;
 const MS_PER_DAY: i64 = 86_400_000;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add(a, 1)),
-    Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "subtracts an interval from a date", |a, _| add(a, -1)),
-    Function::new("TIMEADD", "UNIT, INT, TIME -> TIME", "adds an interval to a time", |a, _| add(a, 1)),
-    Function::new("TIMESUB", "UNIT, INT, TIME -> TIME", "subtracts an interval from a time", |a, _| add(a, -1)),
+    Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add_time_units(a, 1)),
+    Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "subtracts an interval from a date", |a, _| {
+        add_time_units(a, -1)
+    }),
+    Function::new("TIMEADD", "UNIT, INT, TIME -> TIME", "adds an interval to a time", |a, _| add_time_units(a, 1)),
+    Function::new("TIMESUB", "UNIT, INT, TIME -> TIME", "subtracts an interval from a time", |a, _| {
+        add_time_units(a, -1)
+    }),
     Function::new("TIMESTAMPADD", "UNIT, INT, TIMESTAMP -> TIMESTAMP", "adds an interval to a timestamp", |a, _| {
-        add(a, 1)
+        add_time_units(a, 1)
     }),
     Function::new(
         "TIMESTAMPSUB",
         "UNIT, INT, TIMESTAMP -> TIMESTAMP",
         "subtracts an interval from a timestamp",
-        |a, _| add(a, -1),
+        |a, _| add_time_units(a, -1),
     ),
     Function::new(
         "CONVERT_TZ",
@@ -36,54 +40,54 @@ pub(super) const ALL: &[Function] = &[
         "FORMAT_DATE",
         "DATE, STRING -> STRING",
         "formats a date using a pattern such as yyyy-MM-dd",
-        |a, _| format(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
+        |a, _| format_with_pattern(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
     ),
     Function::new("FORMAT_TIME", "TIME, STRING -> STRING", "formats a time using a pattern such as HH:mm", |a, _| {
-        format(i64_arg(a, 0)?, a, 1)
+        format_with_pattern(i64_arg(a, 0)?, a, 1)
     }),
     Function::new(
         "FORMAT_TIMESTAMP",
         "TIMESTAMP, STRING, STRING? -> STRING",
         "formats a timestamp using a pattern and, optionally, a zone",
-        |a, _| format(i64_arg(a, 0)?, a, 1),
+        |a, _| format_with_pattern(i64_arg(a, 0)?, a, 1),
     ),
     Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
         // Trailing text after the date is ignored, as in other engines.
-        let (millis, _) = Pattern::new(str_arg(a, 1)).ok()?.read_start(str_arg(a, 0), &TimeZone::UTC)?;
+        let (millis, _) = DateTimePattern::new(str_arg(a, 1)).ok()?.read_start(str_arg(a, 0), &TimeZone::UTC)?;
         Some(Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?))
     }),
     Function::new("PARSE_TIME", "STRING, STRING -> TIME", "parses a time using a pattern", |a, _| {
-        Some(Value::Time(i32::try_from(read(a)?.rem_euclid(MS_PER_DAY)).ok()?))
+        Some(Value::Time(i32::try_from(parse_with_pattern(a)?.rem_euclid(MS_PER_DAY)).ok()?))
     }),
     Function::new(
         "PARSE_TIMESTAMP",
         "STRING, STRING, STRING? -> TIMESTAMP",
         "parses a timestamp using a pattern and, optionally, a zone",
-        |a, _| read(a).map(Value::Timestamp),
+        |a, _| parse_with_pattern(a).map(Value::Timestamp),
     ),
     Function::new(
         "DATETOSTRING",
         "INT, STRING -> STRING",
         "formats days since the Unix epoch using a pattern",
-        |a, _| format(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
+        |a, _| format_with_pattern(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
     ),
     Function::new(
         "STRINGTODATE",
         "STRING, STRING -> INT",
         "parses a date into days since the Unix epoch using a pattern",
-        |a, _| Some(Value::Int(i32::try_from(read(a)?.div_euclid(MS_PER_DAY)).ok()?)),
+        |a, _| Some(Value::Int(i32::try_from(parse_with_pattern(a)?.div_euclid(MS_PER_DAY)).ok()?)),
     ),
     Function::new(
         "TIMESTAMPTOSTRING",
         "BIGINT, STRING, STRING? -> STRING",
         "formats epoch milliseconds as a string using a pattern",
-        |a, _| format(i64_arg(a, 0)?, a, 1),
+        |a, _| format_with_pattern(i64_arg(a, 0)?, a, 1),
     ),
     Function::new(
         "STRINGTOTIMESTAMP",
         "STRING, STRING, STRING? -> BIGINT",
         "parses a string into epoch milliseconds using a pattern",
-        |a, _| read(a).map(Value::BigInt),
+        |a, _| parse_with_pattern(a).map(Value::BigInt),
     ),
     Function::new("UNIX_DATE", "DATE -> INT", "days since the Unix epoch; defaults to the current date", |a, _| {
         Some(Value::Int(i64_arg(a, 0)? as i32))
@@ -112,16 +116,16 @@ fn time_zone_arg(arguments: &[Value]) -> Option<TimeZone> {
     }
 }
 
-fn format(millis: i64, arguments: &[Value], pattern: usize) -> Option<Value> {
-    Pattern::new(str_arg(arguments, pattern)).ok()?.format(millis, &time_zone_arg(arguments)?).map(Value::from)
+fn format_with_pattern(millis: i64, arguments: &[Value], pattern: usize) -> Option<Value> {
+    DateTimePattern::new(str_arg(arguments, pattern)).ok()?.format(millis, &time_zone_arg(arguments)?).map(Value::from)
 }
 
-fn read(arguments: &[Value]) -> Option<i64> {
-    Pattern::new(str_arg(arguments, 1)).ok()?.read(str_arg(arguments, 0), &time_zone_arg(arguments)?)
+fn parse_with_pattern(arguments: &[Value]) -> Option<i64> {
+    DateTimePattern::new(str_arg(arguments, 1)).ok()?.parse_timestamp(str_arg(arguments, 0), &time_zone_arg(arguments)?)
 }
 
 /// Adds a number of units to a date or time, or subtracts it if `sign` is negative.
-fn add(arguments: &[Value], sign: i64) -> Option<Value> {
+fn add_time_units(arguments: &[Value], sign: i64) -> Option<Value> {
     let (unit, count) = (str_arg(arguments, 0), i64_arg(arguments, 1)?.checked_mul(sign)?);
     let months = match unit.trim_end_matches('S') {
         "MONTH" => Some(count),
@@ -130,7 +134,9 @@ fn add(arguments: &[Value], sign: i64) -> Option<Value> {
     };
     let later = |millis: i64| match months {
         Some(months) => {
-            let day = date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)?.checked_add(months.months()).ok()?;
+            let day = date_from_epoch_days(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)?
+                .checked_add(months.months())
+                .ok()?;
             Some(i64::from(epoch_days(day)?) * MS_PER_DAY + millis.rem_euclid(MS_PER_DAY))
         }
         None => millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?),

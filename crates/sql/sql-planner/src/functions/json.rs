@@ -1,7 +1,7 @@
 //! Functions on JSON strings.
 
 use super::{Function, str_arg, total_len};
-use crate::json::{Reader, TimeFormat, compact, write, write_string};
+use crate::json::{Reader, TimeFormat, compact, write_string, write_value};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -25,18 +25,30 @@ pub(super) const ALL: &[Function] = &[
             _ => Type::Double,
         };
         let mut wanted = String::new();
-        write(&a[1], &of, TimeFormat::Numeric, &mut wanted);
-        Some(items(str_arg(a, 0))?.iter().any(|item| compact(item) == wanted).into())
+        write_value(&a[1], &of, TimeFormat::Numeric, &mut wanted);
+        Some(parse_array_items(str_arg(a, 0))?.iter().any(|item| compact(item) == wanted).into())
     })
     .accepting_null(),
     Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "the length of a JSON array", |a, _| {
-        Some(Value::Int(items(str_arg(a, 0))?.len() as i32))
+        Some(Value::Int(parse_array_items(str_arg(a, 0))?.len() as i32))
     }),
     Function::new("JSON_ITEMS", "STRING -> ARRAY<STRING>", "the items of an array, each as JSON", |a, _| {
-        Some(items(str_arg(a, 0))?.into_iter().map(|item| Value::from(compact(item))).collect::<Vec<_>>().into())
+        Some(
+            parse_array_items(str_arg(a, 0))?
+                .into_iter()
+                .map(|item| Value::from(compact(item)))
+                .collect::<Vec<_>>()
+                .into(),
+        )
     }),
     Function::new("JSON_KEYS", "STRING -> ARRAY<STRING>", "the keys of a JSON object", |a, _| {
-        Some(fields(str_arg(a, 0))?.into_iter().map(|(name, _)| Value::from(name)).collect::<Vec<_>>().into())
+        Some(
+            parse_object_fields(str_arg(a, 0))?
+                .into_iter()
+                .map(|(name, _)| Value::from(name))
+                .collect::<Vec<_>>()
+                .into(),
+        )
     }),
     Function::new(
         "JSON_RECORDS",
@@ -44,7 +56,7 @@ pub(super) const ALL: &[Function] = &[
         "the keys and values of a JSON object, as a map",
         |a, _| {
             let pair = |(name, raw): (String, &str)| Some((name.into(), raw_json_to_text(raw)?));
-            Some(Value::map(fields(str_arg(a, 0))?.into_iter().filter_map(pair)))
+            Some(Value::map(parse_object_fields(str_arg(a, 0))?.into_iter().filter_map(pair)))
         },
     ),
     Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "concatenates JSON arrays or objects", |a, _| concat(a))
@@ -54,24 +66,24 @@ pub(super) const ALL: &[Function] = &[
 /// Converts a raw JSON value to text. Strings are unquoted, and `null` yields `None`.
 fn raw_json_to_text(raw: &str) -> Option<Value> {
     match raw.as_bytes().first()? {
-        b'"' => Some(Value::from(&*Reader::new(raw).string().ok()?)),
+        b'"' => Some(Value::from(&*Reader::new(raw).read_string().ok()?)),
         b'n' => None,
         _ => Some(compact(raw).into()),
     }
 }
 
-fn items(text: &str) -> Option<Vec<&str>> {
+fn parse_array_items(text: &str) -> Option<Vec<&str>> {
     let mut items = Vec::new();
-    let read = Reader::new(text).array(|reader| {
+    let read = Reader::new(text).for_each_element(|reader| {
         items.push(reader.skip()?);
         Ok(())
     });
     read.ok().map(|()| items)
 }
 
-fn fields(text: &str) -> Option<Vec<(String, &str)>> {
+fn parse_object_fields(text: &str) -> Option<Vec<(String, &str)>> {
     let mut fields = Vec::new();
-    let read = Reader::new(text).object(|name, reader| {
+    let read = Reader::new(text).for_each_field(|name, reader| {
         fields.push((name.to_owned(), reader.skip()?));
         Ok(())
     });
@@ -87,31 +99,33 @@ fn extract_path<'a>(text: &'a str, path: &str) -> Option<&'a str> {
             let (index, after) = after.split_once(']')?;
             rest = after;
             found = match index.trim_matches(['\'', '"']) {
-                name if name.len() < index.len() => field(found, name)?,
-                index => items(found)?.get(index.parse::<usize>().ok()?).copied()?,
+                name if name.len() < index.len() => find_field(found, name)?,
+                index => parse_array_items(found)?.get(index.parse::<usize>().ok()?).copied()?,
             };
         } else {
             let after = rest.strip_prefix('.')?;
             let end = after.find(['.', '[']).unwrap_or(after.len());
-            found = field(found, &after[..end])?;
+            found = find_field(found, &after[..end])?;
             rest = &after[end..];
         }
     }
     Some(found)
 }
 
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    fields(text)?.into_iter().find(|(known, _)| known == name).map(|(_, raw)| raw)
+fn find_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    parse_object_fields(text)?.into_iter().find(|(known, _)| known == name).map(|(_, raw)| raw)
 }
 
 fn concat(arguments: &[Value]) -> Option<Value> {
     let texts: Vec<&str> = arguments.iter().filter_map(Value::as_str).collect();
-    let all_items: Option<Vec<Vec<&str>>> = texts.iter().map(|text| items(text)).collect();
+    let all_items: Option<Vec<Vec<&str>>> = texts.iter().map(|text| parse_array_items(text)).collect();
     if let Some(all) = all_items {
         return Some(format!("[{}]", all.concat().join(",")).into());
     }
     let mut merged: Vec<(String, &str)> = Vec::new();
-    for (name, raw) in texts.iter().map(|text| fields(text)).collect::<Option<Vec<_>>>()?.into_iter().flatten() {
+    for (name, raw) in
+        texts.iter().map(|text| parse_object_fields(text)).collect::<Option<Vec<_>>>()?.into_iter().flatten()
+    {
         merged.retain(|(known, _)| *known != name);
         merged.push((name, raw));
     }

@@ -55,7 +55,7 @@ impl Function {
         Function { accepts_null: true, ..self }
     }
 
-    const fn rows(self) -> Function {
+    const fn returning_rows(self) -> Function {
         Function { is_table_function: true, accepts_null: true, ..self }
     }
 }
@@ -73,11 +73,12 @@ impl std::fmt::Debug for Function {
 }
 
 /// All functions, grouped by category.
-pub(crate) const ALL: [&[Function]; 6] = [text::ALL, math::ALL, collections::ALL, dates::ALL, json::ALL, url::ALL];
+pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 6] =
+    [text::ALL, math::ALL, collections::ALL, dates::ALL, json::ALL, url::ALL];
 
 /// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
-    ALL.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
+    FUNCTIONS_BY_CATEGORY.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
 }
 
 /// Adjusts the result type of calls whose type depends on the number of arguments.

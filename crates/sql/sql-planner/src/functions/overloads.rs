@@ -8,12 +8,12 @@ use super::Signature;
 use crate::cast::is_implicit_cast;
 use crate::types::Type;
 
-enum Pattern {
+enum TypePattern {
     Type(Type),
     TypeVar(u8),
-    Array(Box<Pattern>),
-    Map(Box<Pattern>, Box<Pattern>),
-    Struct(Vec<(String, Pattern)>),
+    Array(Box<TypePattern>),
+    Map(Box<TypePattern>, Box<TypePattern>),
+    Struct(Vec<(String, TypePattern)>),
 }
 
 /// Bindings of the type variables `A` to `Z`.
@@ -32,13 +32,16 @@ fn match_overload(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
     if arguments.len() < needed || arguments.len() > takes.len() && !is_open {
         return None;
     }
-    let pattern = |at: usize| read(takes[at.min(takes.len() - 1)].trim_end_matches(['?', '.']));
+    let pattern = |at: usize| parse_type_pattern(takes[at.min(takes.len() - 1)].trim_end_matches(['?', '.']));
     let (mut bindings, mut cost) = (TypeVarBindings::default(), 0);
     for (at, argument) in arguments.iter().enumerate() {
         cost += unify(&pattern(at), argument, &mut bindings)?;
     }
     let types = (0..arguments.len()).map(|at| substitute_bindings(&pattern(at), &bindings)).collect();
-    Some((cost, Signature { arguments: types, result: substitute_bindings(&read(returns.trim()), &bindings) }))
+    Some((
+        cost,
+        Signature { arguments: types, result: substitute_bindings(&parse_type_pattern(returns.trim()), &bindings) },
+    ))
 }
 
 /// Splits at commas outside angle brackets.
@@ -60,19 +63,19 @@ fn split_top_level(text: &str) -> Vec<&str> {
     parts
 }
 
-fn read(text: &str) -> Pattern {
+fn parse_type_pattern(text: &str) -> TypePattern {
     if let Some(inner) = text.strip_prefix("ARRAY<").and_then(|text| text.strip_suffix('>')) {
-        return Pattern::Array(Box::new(read(inner)));
+        return TypePattern::Array(Box::new(parse_type_pattern(inner)));
     }
     if let Some(inner) = text.strip_prefix("MAP<").and_then(|text| text.strip_suffix('>')) {
         let parts = split_top_level(inner);
-        return Pattern::Map(Box::new(read(parts[0])), Box::new(read(parts[1])));
+        return TypePattern::Map(Box::new(parse_type_pattern(parts[0])), Box::new(parse_type_pattern(parts[1])));
     }
     if let Some(inner) = text.strip_prefix("STRUCT<").and_then(|text| text.strip_suffix('>')) {
-        let field = |field: &str| field.split_once(' ').map(|(name, ty)| (name.to_owned(), read(ty)));
-        return Pattern::Struct(split_top_level(inner).into_iter().filter_map(field).collect());
+        let field = |field: &str| field.split_once(' ').map(|(name, ty)| (name.to_owned(), parse_type_pattern(ty)));
+        return TypePattern::Struct(split_top_level(inner).into_iter().filter_map(field).collect());
     }
-    Pattern::Type(match text {
+    TypePattern::Type(match text {
         "BOOLEAN" => Type::Boolean,
         "INT" => Type::Int,
         "BIGINT" => Type::BigInt,
@@ -83,25 +86,25 @@ fn read(text: &str) -> Pattern {
         "TIME" => Type::Time,
         "TIMESTAMP" => Type::Timestamp,
         "UNIT" => Type::String,
-        var_name => return Pattern::TypeVar(var_name.as_bytes()[0] - b'A'),
+        var_name => return TypePattern::TypeVar(var_name.as_bytes()[0] - b'A'),
     })
 }
 
 /// Returns the cost of converting an argument to a pattern, or `None` if it does not match.
-fn unify(pattern: &Pattern, argument: &Type, bindings: &mut TypeVarBindings) -> Option<u32> {
+fn unify(pattern: &TypePattern, argument: &Type, bindings: &mut TypeVarBindings) -> Option<u32> {
     match (pattern, argument) {
         (_, Type::Null) => Some(0),
-        (Pattern::Type(expected), found) if expected == found => Some(0),
-        (Pattern::Type(expected), found) if is_implicit_cast(found, expected) => Some(match expected {
+        (TypePattern::Type(expected), found) if expected == found => Some(0),
+        (TypePattern::Type(expected), found) if is_implicit_cast(found, expected) => Some(match expected {
             Type::BigInt => 1,
             Type::Double if *found == Type::Int => 3,
             _ => 2,
         }),
-        (Pattern::Array(element), Type::Array(found)) => unify(element, found, bindings),
-        (Pattern::Map(key, value), Type::Map(key_found, value_found)) => {
+        (TypePattern::Array(element), Type::Array(found)) => unify(element, found, bindings),
+        (TypePattern::Map(key, value), Type::Map(key_found, value_found)) => {
             Some(unify(key, key_found, bindings)? + unify(value, value_found, bindings)?)
         }
-        (Pattern::TypeVar(var), found) => {
+        (TypePattern::TypeVar(var), found) => {
             let violates_bound = match b'A' + var {
                 b'N' => !found.is_number(),
                 b'D' => !matches!(found, Type::Decimal(..)),
@@ -120,13 +123,15 @@ fn unify(pattern: &Pattern, argument: &Type, bindings: &mut TypeVarBindings) -> 
     }
 }
 
-fn substitute_bindings(pattern: &Pattern, bindings: &TypeVarBindings) -> Type {
+fn substitute_bindings(pattern: &TypePattern, bindings: &TypeVarBindings) -> Type {
     match pattern {
-        Pattern::Type(ty) => ty.clone(),
-        Pattern::TypeVar(var) => bindings[usize::from(*var)].clone().unwrap_or(Type::Null),
-        Pattern::Array(ty) => Type::array(substitute_bindings(ty, bindings)),
-        Pattern::Map(key, value) => Type::map(substitute_bindings(key, bindings), substitute_bindings(value, bindings)),
-        Pattern::Struct(fields) => {
+        TypePattern::Type(ty) => ty.clone(),
+        TypePattern::TypeVar(var) => bindings[usize::from(*var)].clone().unwrap_or(Type::Null),
+        TypePattern::Array(ty) => Type::array(substitute_bindings(ty, bindings)),
+        TypePattern::Map(key, value) => {
+            Type::map(substitute_bindings(key, bindings), substitute_bindings(value, bindings))
+        }
+        TypePattern::Struct(fields) => {
             Type::Struct(fields.iter().map(|(name, ty)| (name.clone(), substitute_bindings(ty, bindings))).collect())
         }
     }

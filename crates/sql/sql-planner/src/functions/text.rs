@@ -2,7 +2,7 @@
 
 use super::{Function, arg_len, i64_arg, str_arg, total_len};
 use crate::cast::format_value;
-use crate::encoding::{base64, decode_hex, encode_hex, md5, read_base64};
+use crate::encoding::{decode_hex, encode_base64, encode_hex, md5, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 use regex::Regex;
@@ -235,7 +235,7 @@ fn join(parts: &[Value], between: &Value) -> Option<Value> {
 }
 
 /// Converts the position and length arguments to a range. The position is 1-based, or counts from the end if negative.
-fn range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
+fn substring_range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
     let (position, length) = (i64_arg(arguments, 1)?, length as i64);
     let start = if position < 0 { (length + position).max(0) } else { (position - 1).clamp(0, length) };
     let end = match arguments.get(2) {
@@ -247,13 +247,13 @@ fn range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
 
 fn substring(arguments: &[Value], _: &Type) -> Option<Value> {
     if let Value::Bytes(bytes) = &arguments[0] {
-        return Some(Value::Bytes(bytes[range(arguments, bytes.len())?].into()));
+        return Some(Value::Bytes(bytes[substring_range(arguments, bytes.len())?].into()));
     }
     let text = arguments[0].as_str()?;
     if text.is_ascii() {
-        return Some(text[range(arguments, text.len())?].into());
+        return Some(text[substring_range(arguments, text.len())?].into());
     }
-    let range = range(arguments, text.chars().count())?;
+    let range = substring_range(arguments, text.chars().count())?;
     Some(text.chars().skip(range.start).take(range.len()).collect::<String>().into())
 }
 
@@ -406,7 +406,7 @@ fn encode_bytes(bytes: &[u8], encoding: &str) -> Option<String> {
         "ascii" => {
             Some(bytes.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { '\u{fffd}' }).collect())
         }
-        "base64" => Some(base64(bytes)),
+        "base64" => Some(encode_base64(bytes)),
         _ => None,
     }
 }

@@ -11,29 +11,29 @@ pub(super) const ALL: &[Function] = &[
         decode(str_arg(a, 0)).map(Value::from)
     }),
     Function::new("URL_EXTRACT_PROTOCOL", "STRING -> STRING", "the protocol of a URL", |a, _| {
-        Some(Url::read(str_arg(a, 0))?.protocol.into())
+        Some(Url::parse(str_arg(a, 0))?.protocol.into())
     }),
     Function::new("URL_EXTRACT_HOST", "STRING -> STRING", "the host of a URL", |a, _| {
-        Some(Url::read(str_arg(a, 0))?.host.into())
+        Some(Url::parse(str_arg(a, 0))?.host.into())
     }),
     Function::new("URL_EXTRACT_PORT", "STRING -> INT", "the port of a URL", |a, _| {
-        Some(Value::Int(Url::read(str_arg(a, 0))?.port?.parse().ok()?))
+        Some(Value::Int(Url::parse(str_arg(a, 0))?.port?.parse().ok()?))
     }),
     Function::new("URL_EXTRACT_PATH", "STRING -> STRING", "the path of a URL", |a, _| {
-        Some(Url::read(str_arg(a, 0))?.path.into())
+        Some(Url::parse(str_arg(a, 0))?.path.into())
     }),
     Function::new("URL_EXTRACT_QUERY", "STRING -> STRING", "the query string of a URL", |a, _| {
-        Some(Url::read(str_arg(a, 0))?.query?.into())
+        Some(Url::parse(str_arg(a, 0))?.query?.into())
     }),
     Function::new("URL_EXTRACT_FRAGMENT", "STRING -> STRING", "the fragment of a URL (after #)", |a, _| {
-        Some(Url::read(str_arg(a, 0))?.fragment?.into())
+        Some(Url::parse(str_arg(a, 0))?.fragment?.into())
     }),
     Function::new(
         "URL_EXTRACT_PARAMETER",
         "STRING, STRING -> STRING",
         "the value of a query parameter in a URL",
         |a, _| {
-            let mut parameters = Url::read(str_arg(a, 0))?.query?.split('&');
+            let mut parameters = Url::parse(str_arg(a, 0))?.query?.split('&');
             let found =
                 parameters.find_map(|parameter| parameter.split_once('=').filter(|(name, _)| *name == str_arg(a, 1)));
             decode(found?.1).map(Value::from)
@@ -56,7 +56,7 @@ fn split_optional(text: &str, at: char) -> (&str, Option<&str>) {
 
 impl Url<'_> {
     /// Parses `protocol://user@host:port/path?query#fragment`. Everything except the path is optional.
-    fn read(text: &str) -> Option<Url<'_>> {
+    fn parse(text: &str) -> Option<Url<'_>> {
         if text.contains([' ', '<', '>', '"']) {
             return None;
         }

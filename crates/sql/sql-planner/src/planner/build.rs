@@ -7,8 +7,8 @@ use crate::ast::{JoinKind, WindowKind};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
 use crate::planner::plan::{GroupByStep, Plan};
-use crate::planner::reader::{KeyRowDecoder, Reader, split_window};
-use crate::planner::relation::{JoinStrategy, JoinedRelation, Node, Relation};
+use crate::planner::reader::{KeyRowDecoder, SourceReader, split_window};
+use crate::planner::relation::{JoinStrategy, JoinedRelation, Relation, RelationNode};
 use crate::source::{PSEUDO_COLUMNS, Source, Windowing};
 use crate::value::{Row, Value};
 use std::sync::Arc;
@@ -26,13 +26,13 @@ mod unions;
 /// A serialized key.
 pub(crate) type Key = Vec<u8>;
 
-type Events = KStream<Key, Option<Row>>;
-type Rows = KTable<Key, Row>;
+type RowStream = KStream<Key, Option<Row>>;
+type RowTable = KTable<Key, Row>;
 
 /// The stream or table produced by a plan node.
 enum StreamOrTable {
-    Events(Events),
-    Rows(Rows),
+    Events(RowStream),
+    Rows(RowTable),
 }
 
 impl StreamOrTable {
@@ -83,7 +83,7 @@ impl MaybeWindowedKey for Windowed<Key> {
 }
 
 /// The sink for a plan's results.
-pub(crate) trait End {
+pub(crate) trait ResultSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>);
 }
 
@@ -91,14 +91,15 @@ pub(crate) trait End {
 struct Builder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
-    skipped_records: Arc<AtomicU64>,
+    skipped_record_count: Arc<AtomicU64>,
     /// Whether the relation being built is, or is part of, one side of a join.
     is_joining: bool,
 }
 
 /// Adds a plan to the topology and passes its results to `end`.
-pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
-    match (Builder { topology, stores: 0, skipped_records: plan.skipped_records.clone(), is_joining: false }).plan(plan)
+pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl ResultSink) {
+    match (Builder { topology, stores: 0, skipped_record_count: plan.skipped_record_count.clone(), is_joining: false })
+        .build_plan(plan)
     {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
@@ -108,14 +109,14 @@ pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
 
 /// Applies table functions, each of which returns an array. For each input row, emits as many rows as the longest array
 /// has elements, padding shorter arrays with `NULL`. `width` is the number of input columns.
-fn apply_table_functions(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
+fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) -> RowStream {
     events.flat_map_values(move |_, row| {
         let Some(Row(row)) = row else { return Vec::new() };
         let arrays: Vec<Value> = makers
             .iter()
             .map(|maker| match maker.kind {
                 crate::expr::ExprKind::Call(function, ref arguments) => {
-                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.value(row)).collect();
+                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.eval_or_null(row)).collect();
                     (function.eval)(&arguments, &maker.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
@@ -137,12 +138,12 @@ fn apply_table_functions(events: &Events, makers: Vec<Expr>, width: usize) -> Ev
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
 fn eval_key(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
-    let parts: Vec<Value> = by.iter().map(|one| one.value(row)).collect();
-    if parts.iter().any(Value::is_null) { None } else { key.encode(&parts) }
+    let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(row)).collect();
+    if parts.iter().any(Value::is_null) { None } else { key.encode_without_schema(&parts) }
 }
 
 impl Builder<'_> {
-    fn store(&mut self, kind: &str) -> String {
+    fn next_store_name(&mut self, kind: &str) -> String {
         self.stores += 1;
         format!("{kind}-{}", self.stores)
     }
@@ -155,7 +156,7 @@ impl Builder<'_> {
         built
     }
 
-    fn plan(&mut self, plan: &Plan) -> ResultRows {
+    fn build_plan(&mut self, plan: &Plan) -> ResultRows {
         let flow = self.build_relation(&plan.relation).filter(plan.filter.clone());
         let flow = match flow {
             StreamOrTable::Events(events) if !plan.rows.is_empty() => {
@@ -164,16 +165,16 @@ impl Builder<'_> {
             flow => flow,
         };
         match &plan.group {
-            Some(group) => self.group(flow, plan, group),
+            Some(group) => self.build_group_by(flow, plan, group),
             None => ResultRows::StreamOrTable(flow),
         }
     }
 
     /// Builds a subquery and projects its selected columns.
-    fn query(&mut self, plan: &Plan) -> StreamOrTable {
+    fn build_projected_query(&mut self, plan: &Plan) -> StreamOrTable {
         let columns = plan.output_exprs.clone();
-        let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
-        match (self.plan(plan), plan.windowing()) {
+        let selected = move |row: &Row| Row(columns.iter().map(|column| column.eval_or_null(&row.0)).collect());
+        match (self.build_plan(plan), plan.windowing()) {
             (ResultRows::StreamOrTable(StreamOrTable::Events(events)), _) => {
                 StreamOrTable::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
             }
@@ -186,28 +187,28 @@ impl Builder<'_> {
                     let key = bounded.map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
                     (key, row.as_ref().map(&selected))
                 });
-                StreamOrTable::Rows(bare.to_table(self.store("windows")))
+                StreamOrTable::Rows(bare.to_table(self.next_store_name("windows")))
             }
         }
     }
 
     fn build_relation(&mut self, relation: &Relation) -> StreamOrTable {
         match &relation.node {
-            Node::Source(source, used) => self.source(source, used),
-            Node::Join(join) => self.join(join),
-            Node::LatestWindows(windows) => self.build_latest_windows(windows),
-            Node::Queries(plans) => self.build_union(plans),
-            Node::KeyedUnion(plans) => self.build_keyed_union(plans),
-            Node::Distinct(all) => self.build_distinct(all),
-            Node::Subquery(subquery) => self.build_subquery(subquery),
+            RelationNode::Source(source, used) => self.build_source(source, used),
+            RelationNode::Join(join) => self.build_join(join),
+            RelationNode::LatestWindows(windows) => self.build_latest_windows(windows),
+            RelationNode::Queries(plans) => self.build_union(plans),
+            RelationNode::KeyedUnion(plans) => self.build_keyed_union(plans),
+            RelationNode::Distinct(all) => self.build_distinct(all),
+            RelationNode::Subquery(subquery) => self.build_subquery(subquery),
         }
     }
 
-    fn source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
-        let reader = Reader::new(source.clone(), used.to_vec());
+    fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
+        let reader = SourceReader::new(source.clone(), used.to_vec());
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-        let left_out = self.skipped_records.clone();
-        let mut events: Events = topic.try_decode(move |raw| {
+        let left_out = self.skipped_record_count.clone();
+        let mut events: RowStream = topic.try_decode(move |raw| {
             reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
             let read = reader.read(raw);
             if read.is_none() {
@@ -218,11 +219,11 @@ impl Builder<'_> {
         // The source topic is partitioned by key bytes that include a schema ID, but the other side of the join is
         // partitioned by the JSON form of the key, so equal keys can be in different partitions. Selecting the key
         // again makes the streams library repartition the records before the join.
-        if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
+        if self.is_joining && source.key_column_count() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table {
-            StreamOrTable::Rows(events.to_table(self.store("rows")))
+            StreamOrTable::Rows(events.to_table(self.next_store_name("rows")))
         } else {
             StreamOrTable::Events(events)
         }
@@ -244,7 +245,7 @@ impl Builder<'_> {
             let (bare, _) = split_window(key, windowing)?;
             // Represent a deletion as a row decoded from the key alone. Such a row has no timestamp, so the filter
             // below removes it.
-            let row = row.clone().or_else(|| keys.row(key).map(Row))?;
+            let row = row.clone().or_else(|| keys.decode_row(key).map(Row))?;
             Some((bare.to_vec(), row))
         };
         let by_key = rows.to_stream().map(move |key, row| bare(key, row).unzip());
@@ -252,7 +253,7 @@ impl Builder<'_> {
             Some(row) if known.0.is_empty() || row.0[start] >= known.0[start] => row.clone(),
             _ => known,
         };
-        let newest = by_key.group_by_key().aggregate(Row::default, newest, self.store("latest"));
+        let newest = by_key.group_by_key().aggregate(Row::default, newest, self.next_store_name("latest"));
         // Drop deleted rows, whose timestamp is `NULL`. The filter also sees the aggregate's initial value, an empty
         // row, on the first update of a key, so the timestamp column may be missing.
         StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
@@ -265,7 +266,7 @@ impl Builder<'_> {
         if !join.needs_rekey[side] {
             return flow;
         }
-        let (key, by) = (join.key.clone(), join.on[side].clone());
+        let (key, by) = (join.key.clone(), join.join_key_exprs[side].clone());
         match flow {
             StreamOrTable::Events(events) => {
                 StreamOrTable::Events(events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)))
@@ -275,21 +276,21 @@ impl Builder<'_> {
                 // record key.
                 let keys = KeyRowDecoder::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
-                    let of_key = || old.and_then(|old| keys.row(old));
+                    let of_key = || old.and_then(|old| keys.decode_row(old));
                     let new = match row {
                         Some(row) => eval_key(&key, &by, &row.0),
                         None => of_key().and_then(|row| eval_key(&key, &by, &row)),
                     };
                     (new, row.clone())
                 });
-                StreamOrTable::Rows(moved.to_table(self.store("rekeyed")))
+                StreamOrTable::Rows(moved.to_table(self.next_store_name("rekeyed")))
             }
         }
     }
 
-    fn join(&mut self, join: &JoinedRelation) -> StreamOrTable {
+    fn build_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
         let widths = [join.left.columns.len(), join.right.columns.len()];
-        let own_key = if join.has_synthetic_key { join.on.clone() } else { Default::default() };
+        let own_key = if join.has_synthetic_key { join.join_key_exprs.clone() } else { Default::default() };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
             // Pad each side to its full width with `NULL`, because a side's row is empty if the query uses none of its
@@ -300,7 +301,9 @@ impl Builder<'_> {
             }
             for (a, b) in own_key[0].iter().zip(&own_key[1]) {
                 row.push(
-                    left.map(|left| a.value(&left.0)).or(right.map(|right| b.value(&right.0))).unwrap_or_default(),
+                    left.map(|left| a.eval_or_null(&left.0))
+                        .or(right.map(|right| b.eval_or_null(&right.0)))
+                        .unwrap_or_default(),
                 );
             }
             Row(row)
@@ -320,7 +323,7 @@ impl Builder<'_> {
             .build_join_sides(|builder| (builder.build_join_side(join, 0), builder.build_join_side(join, 1)))
         {
             (StreamOrTable::Events(left), StreamOrTable::Events(right)) => {
-                StreamOrTable::Events(streams(&left, &right, join, both))
+                StreamOrTable::Events(join_streams(&left, &right, join, both))
             }
             (StreamOrTable::Events(left), StreamOrTable::Rows(right)) => StreamOrTable::Events(match join.kind {
                 JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
@@ -329,7 +332,7 @@ impl Builder<'_> {
             (StreamOrTable::Rows(left), StreamOrTable::Rows(right))
                 if matches!(join.strategy, JoinStrategy::ForeignKey) =>
             {
-                let (key, by) = (join.key.clone(), join.on[0].clone());
+                let (key, by) = (join.key.clone(), join.join_key_exprs[0].clone());
                 let named = move |_: &Key, row: &Row| eval_key(&key, &by, &row.0);
                 StreamOrTable::Rows(match join.kind {
                     JoinKind::Inner => left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b))),
@@ -349,18 +352,20 @@ impl Builder<'_> {
         joined.filter(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
     }
 
-    fn group(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
+    fn build_group_by(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
         let (key, by) = (group.key.clone(), group.group_exprs.clone());
         let keeps_nulls = group.keeps_nulls;
         let key_of = move |row: &Row| match () {
             () if by.is_empty() => Some(Key::new()),
-            () if keeps_nulls => key.encode(&by.iter().map(|one| one.value(&row.0)).collect::<Vec<_>>()),
+            () if keeps_nulls => {
+                key.encode_without_schema(&by.iter().map(|one| one.eval_or_null(&row.0)).collect::<Vec<_>>())
+            }
             () => eval_key(&key, &by, &row.0),
         };
         let calls = Arc::new(group.aggregates.clone());
         let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
-        let start = move || Row(first.iter().map(|call| call.start()).collect());
-        let store = self.store("groups");
+        let start = move || Row(first.iter().map(|call| call.initial_state()).collect());
+        let store = self.next_store_name("groups");
         match flow {
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
@@ -372,7 +377,7 @@ impl Builder<'_> {
                     undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.retract(state, &row.0));
                     state
                 };
-                ResultRows::StreamOrTable(StreamOrTable::Rows(results(
+                ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
                     groups.aggregate(start, add, undo, store),
                     plan,
                     group,
@@ -393,12 +398,16 @@ impl Builder<'_> {
                     state
                 };
                 match &group.window {
-                    None => ResultRows::StreamOrTable(StreamOrTable::Rows(results(
+                    None => ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
                         groups.aggregate(start, add, store),
                         plan,
                         group,
                     ))),
-                    Some(_) => ResultRows::Windows(results(windows(&groups, group, start, add, store), plan, group)),
+                    Some(_) => ResultRows::Windows(finalize_aggregates(
+                        aggregate_windows(&groups, group, start, add, store),
+                        plan,
+                        group,
+                    )),
                 }
             }
         }
@@ -409,7 +418,7 @@ impl Builder<'_> {
 /// `EMIT FINAL`, the default grace period is zero instead.
 const DEFAULT_GRACE_BASE: Duration = Duration::from_secs(24 * 3600);
 
-fn windows(
+fn aggregate_windows(
     groups: &KGroupedStream<Key, Option<Row>>,
     group: &GroupByStep,
     start: impl Fn() -> Row + Send + Sync + 'static,
@@ -444,7 +453,11 @@ fn windows(
 }
 
 /// Converts aggregation state to rows of grouping columns, window bounds and aggregate results, and applies `HAVING`.
-fn results<K: MaybeWindowedKey>(states: KTable<K, Row>, plan: &Plan, group: &GroupByStep) -> KTable<K, Row> {
+fn finalize_aggregates<K: MaybeWindowedKey>(
+    states: KTable<K, Row>,
+    plan: &Plan,
+    group: &GroupByStep,
+) -> KTable<K, Row> {
     let (key, calls) = (group.key.clone(), group.aggregates.clone());
     let keys = group.group_exprs.len();
     let mut used = vec![false; keys];
@@ -473,12 +486,12 @@ fn results<K: MaybeWindowedKey>(states: KTable<K, Row>, plan: &Plan, group: &Gro
     }
 }
 
-fn streams(
-    left: &Events,
-    right: &Events,
+fn join_streams(
+    left: &RowStream,
+    right: &RowStream,
     join: &JoinedRelation,
     both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
-) -> Events {
+) -> RowStream {
     let JoinStrategy::Streams(within) = &join.strategy else { unreachable!("only stream-stream joins use WITHIN") };
     let swaps = join.kind == JoinKind::Right;
     let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };

@@ -1,20 +1,22 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
 use crate::ast::{
-    Assert, ColumnDefinition, Create, ExpressionKind as Written, FromClause, Item, QueryControl, Role, Select,
-    Statement,
+    Assert, ColumnDefinition, CreateHeader, DeclaredColumnRole, ExpressionKind as Written, FromClause, QueryControl,
+    Select, SelectItem, Statement,
 };
 use crate::compile::{Compiler, UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
-use crate::formats::{Format, Registry, Schemas};
-use crate::lexer::{TokenType as TokenKind, substitute_variables, tokens};
+use crate::formats::{Format, Registry, SchemaLookup};
+use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::Name;
 use crate::parser::Parser;
-use crate::planner::plan::{Plan, plan};
+use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery, UnresolvedQuery};
 use crate::planner::relation::SourceResolver;
-use crate::source::{FormatDefaults, PSEUDO_COLUMNS, Source, WithOptions, columns_with_role, create, resolve_columns};
+use crate::source::{
+    FormatDefaults, PSEUDO_COLUMNS, Source, WithOptions, build_declared_source, columns_with_role, resolve_columns,
+};
 use crate::types::{Type, quote_identifier};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,7 +156,7 @@ pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
 /// Returns whether a statement changes shared state: streams, tables, types or running queries.
 #[must_use]
 pub fn is_change(statement: &str) -> bool {
-    let parsed = Parser::new(statement).and_then(|mut parser| parser.statement());
+    let parsed = Parser::new(statement).and_then(|mut parser| parser.parse_next_statement());
     matches!(
         parsed,
         Ok(Some(
@@ -187,7 +189,7 @@ impl Catalog {
 
     /// Sets the schema registry, which is needed to read records that carry a schema ID.
     #[must_use]
-    pub fn with_schemas(self, schemas: Arc<dyn Schemas>) -> Catalog {
+    pub fn with_schemas(self, schemas: Arc<dyn SchemaLookup>) -> Catalog {
         Catalog { registry: Some(Registry::new(schemas)), ..self }
     }
 
@@ -209,15 +211,17 @@ impl Catalog {
     /// Fails if a value carries a schema ID and the registry cannot be queried.
     pub fn infer_stream(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
         if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
-            registry.fetch(value).map_err(|reason| SqlError::new(0, reason))?;
+            registry.fetch_schema_for(value).map_err(|reason| SqlError::new(0, reason))?;
         }
-        self.sources
-            .insert(name.to_owned(), Arc::new(crate::infer::source(name, topic, samples, self.registry.as_ref())));
+        self.sources.insert(
+            name.to_owned(),
+            Arc::new(crate::infer::infer_source(name, topic, samples, self.registry.as_ref())),
+        );
         Ok(())
     }
 
     /// Sets a property, as `SET` does.
-    pub fn set(&mut self, name: &str, value: &str) {
+    pub fn set_property(&mut self, name: &str, value: &str) {
         self.settings.insert(name.to_owned(), value.to_owned());
     }
 
@@ -228,7 +232,7 @@ impl Catalog {
     }
 
     /// Defines a variable, as `DEFINE` does.
-    pub fn define(&mut self, name: &str, value: &str) {
+    pub fn define_variable(&mut self, name: &str, value: &str) {
         self.variables.insert(name.to_owned(), value.to_owned());
     }
 
@@ -253,7 +257,7 @@ impl Catalog {
     /// valid SQL.
     #[must_use]
     pub fn referenced_types(&self, statement: &str) -> Vec<String> {
-        let names = tokens(statement).into_iter().flatten().filter_map(|token| match token.kind {
+        let names = tokenize(statement).into_iter().flatten().filter_map(|token| match token.kind {
             TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => Some(name),
             _ => None,
         });
@@ -299,7 +303,7 @@ impl Catalog {
     pub fn execute(&mut self, text: &str) -> Result<StatementOutcome> {
         let text = self.substitute_variables(text)?;
         let mut parser = Parser::new(&text)?;
-        match parser.statement()? {
+        match parser.parse_next_statement()? {
             Some(statement) => self.execute_parsed(statement, &parser.canonical_text()),
             None => Ok(StatementOutcome::Done(String::new())),
         }
@@ -331,7 +335,7 @@ impl Catalog {
             Statement::Drop { name, is_table, if_exists, delete_topic } => {
                 self.drop_source(&name, is_table, if_exists, delete_topic)
             }
-            Statement::Alter { name, is_table, columns } => self.alter(&name, is_table, &columns),
+            Statement::Alter { name, is_table, columns } => self.execute_alter(&name, is_table, &columns),
             Statement::CreateType { name, if_not_exists, ty } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
                     return error_at(
@@ -371,7 +375,7 @@ impl Catalog {
             Statement::QueryControl(object_type, query) => {
                 Ok(StatementOutcome::ControlQuery { action: object_type, query: query.map(|query| query.text) })
             }
-            Statement::Select(select) if select.from.name.text.is_empty() => self.row(&select),
+            Statement::Select(select) if select.from.name.text.is_empty() => self.eval_select_without_from(&select),
             Statement::Select(select) => {
                 self.plan_transient(&select).map(|transient| StatementOutcome::Transient(Arc::new(transient)))
             }
@@ -383,10 +387,10 @@ impl Catalog {
     }
 
     /// Evaluates a `SELECT` without `FROM`.
-    fn row(&self, select: &Select) -> Result<StatementOutcome> {
+    fn eval_select_without_from(&self, select: &Select) -> Result<StatementOutcome> {
         let (mut columns, mut row) = (Vec::new(), Vec::new());
         for (at, item) in &select.items {
-            let Item::Value(written, name) = item else {
+            let SelectItem::Value(written, name) = item else {
                 return error_at(*at, "missing FROM clause; specify a stream, table or topic");
             };
             let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
@@ -412,22 +416,22 @@ impl Catalog {
                     None => suggest_name(&name.text, &known),
                 };
                 let message = format!("unknown stream or table {}{near}", name.text);
-                Err(SqlError { missing_source: Some(name.text.clone()), ..SqlError::new(name.position, message) })
+                Err(SqlError { missing_source_name: Some(name.text.clone()), ..SqlError::new(name.position, message) })
             }
         }
     }
 
-    fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
-        let created = self::create(create, columns, &self.types, self.format_defaults()?)?;
+    fn create_source(&mut self, create: &CreateHeader, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
+        let created = self::build_declared_source(create, columns, &self.types, self.format_defaults()?)?;
         if self.should_keep_existing(create)? {
             return Ok(StatementOutcome::Done(format!("{} already exists", created.name)));
         }
-        self.register(create, created).map(StatementOutcome::Declared)
+        self.register_source(create, created).map(StatementOutcome::Declared)
     }
 
     /// Returns true if the stream or table already exists and the statement has `IF NOT EXISTS`. Fails if it already
     /// exists and the statement has neither `IF NOT EXISTS` nor `OR REPLACE`.
-    fn should_keep_existing(&self, create: &Create) -> Result<bool> {
+    fn should_keep_existing(&self, create: &CreateHeader) -> Result<bool> {
         let name = &create.name;
         match self.sources.get(&name.text) {
             None => Ok(false),
@@ -440,7 +444,7 @@ impl Catalog {
         }
     }
 
-    fn register(&mut self, create: &Create, created: Source) -> Result<Arc<Source>> {
+    fn register_source(&mut self, create: &CreateHeader, created: Source) -> Result<Arc<Source>> {
         if let Some(old) = self.sources.get(&created.name) {
             check_replacement(create.name.position, old, &created)?;
         }
@@ -450,7 +454,7 @@ impl Catalog {
     }
 
     fn plan(&self, select: &Select, is_persistent: bool) -> Result<Plan> {
-        plan(self, select, is_persistent)
+        plan_query(self, select, is_persistent)
     }
 
     fn drop_source(
@@ -484,7 +488,7 @@ impl Catalog {
         })
     }
 
-    fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
+    fn execute_alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
         let source = self.lookup_source(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
             return error_at(
@@ -494,13 +498,14 @@ impl Catalog {
         }
         let mut altered = (*source).clone();
         for column in resolve_columns(columns, is_table, &self.types)? {
-            if column.role != Role::Value || altered.columns.iter().any(|known| known.name == column.name) {
+            if column.role != DeclaredColumnRole::Value || altered.columns.iter().any(|known| known.name == column.name)
+            {
                 return error_at(name.position, format!("only new value columns can be added to {}", name.text));
             }
             altered.columns.push(column);
         }
-        altered.value = source.value.with_columns(columns_with_role(&altered.columns, &Role::Value));
-        altered.value.check(name.position, false)?;
+        altered.value = source.value.with_columns(columns_with_role(&altered.columns, &DeclaredColumnRole::Value));
+        altered.value.check_columns_supported(name.position, false)?;
         self.sources.insert(name.text.clone(), Arc::new(altered));
         Ok(StatementOutcome::Done(format!("added columns to {}", name.text)))
     }
@@ -511,7 +516,7 @@ impl Catalog {
         if select.emit.is_none() {
             known.for_each_subquery(&mut |one| {
                 let Written::Query(query) = &one.kind else { return };
-                match self.value(one.pos, query) {
+                match self.plan_single_column_subquery(one.pos, query) {
                     // Replace the subquery with an empty placeholder of its result type. The rows are filled in after
                     // the subquery has run.
                     Ok((transient, ty)) => {
@@ -533,7 +538,7 @@ impl Catalog {
     }
 
     /// Plans a single-column subquery and returns it with its column type.
-    fn value(&self, at: usize, query: &Select) -> Result<(TransientQuery, Type)> {
+    fn plan_single_column_subquery(&self, at: usize, query: &Select) -> Result<(TransientQuery, Type)> {
         if query.emit.is_some() {
             return error_at(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
         }
@@ -594,7 +599,7 @@ impl Catalog {
                 let is_same =
                     source.columns.iter().map(|column| (&column.name, &column.data_type, &column.role)).eq(expected);
                 if source.is_table != is_table || !is_same {
-                    return error_at(name.position, format!("{} has {}", name.text, source.schema()));
+                    return error_at(name.position, format!("{} has {}", name.text, source.format_columns()));
                 }
                 Ok(StatementOutcome::Done(format!("{} matches the assertion", name.text)))
             }
@@ -615,7 +620,7 @@ impl SourceResolver for Catalog {
         self.clock
     }
 
-    fn limit(&self, aggregate: &str) -> Option<usize> {
+    fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize> {
         self.setting_value(&format!("ksql.functions.{}.limit", aggregate.to_lowercase()))?.parse().ok()
     }
 }
@@ -633,7 +638,10 @@ fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
         return error_at(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
     }
     if !created.value.columns.starts_with(&old.value.columns) {
-        return error_at(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
+        return error_at(
+            at,
+            format!("replacing {name} can only append columns; its schema is {}", old.format_columns()),
+        );
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use types::{Offset, PartitionId, Timestamp};
 
 /// An input record read from a topic.
 #[derive(Clone, Copy, Debug)]
-pub struct Event<'a> {
+pub struct SourceRecord<'a> {
     /// The record's partition.
     pub partition: i32,
     /// The record's offset.
@@ -39,7 +39,7 @@ struct InTransitRecord {
 }
 
 /// A transient query running in this process.
-pub struct Local {
+pub struct LocalQueryRunner {
     query: Arc<TransientQuery>,
     topology: Arc<Topology>,
     tasks: Vec<Task>,
@@ -53,13 +53,13 @@ pub struct Local {
 /// Number of records between state store commits.
 const COMMIT_INTERVAL_RECORDS: u32 = 1000;
 
-impl Local {
+impl LocalQueryRunner {
     /// Prepares a query to receive records.
     ///
     /// # Errors
     ///
     /// Fails if the streams library rejects the topology.
-    pub fn new(query: &Arc<TransientQuery>) -> Result<Local, Invalid> {
+    pub fn new(query: &Arc<TransientQuery>) -> Result<LocalQueryRunner, Invalid> {
         let topology = query.topology()?;
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
         let (mut tasks, mut task_by_topic) = (Vec::new(), vec![None; topology.topics().len()]);
@@ -75,12 +75,12 @@ impl Local {
         }
         let globals = GlobalStores::new(&topology, open);
         let (query, in_transit) = (query.clone(), VecDeque::new());
-        Ok(Local { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted_count: 0 })
+        Ok(LocalQueryRunner { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted_count: 0 })
     }
 
-    /// Returns the index of a topic, for [`Local::process_event`].
+    /// Returns the index of a topic, for [`LocalQueryRunner::process_event`].
     #[must_use]
-    pub fn topic(&self, name: &str) -> Option<usize> {
+    pub fn topic_index(&self, name: &str) -> Option<usize> {
         self.topology.topics().iter().position(|topic| **topic == *name)
     }
 
@@ -92,11 +92,11 @@ impl Local {
     pub fn process_event(
         &mut self,
         topic: usize,
-        event: &Event<'_>,
+        event: &SourceRecord<'_>,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let offset = Offset(event.offset | i64::from(event.partition) << OFFSET_BITS);
-        let Event { key, value, headers, .. } = *event;
+        let SourceRecord { key, value, headers, .. } = *event;
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
         self.process(topic, InputRecord { offset, timestamp, key, value, headers }, found)?;
@@ -118,19 +118,19 @@ impl Local {
             Err(TaskError::Record(_)) => {}
             outcome => outcome?,
         }
-        self.drain(id, found);
+        self.drain_task_output(id, found);
         Ok(())
     }
 
     /// Drains a task's output: results go to `found`, and records for other tasks are queued.
-    fn drain(&mut self, id: usize, found: &mut impl FnMut(ResultUpdate)) {
+    fn drain_task_output(&mut self, id: usize, found: &mut impl FnMut(ResultUpdate)) {
         let output = self.tasks[id].output();
         if output.records().len() == 0 {
             return;
         }
         for record in output.records() {
             let name = &self.topology.topics()[record.topic];
-            match self.query.read(name, record.key, record.value, record.timestamp) {
+            match self.query.decode_output_record(name, record.key, record.value, record.timestamp) {
                 Some(result) => found(result),
                 None if self.task_by_topic[record.topic].is_some() => self.in_transit.push_back(InTransitRecord {
                     topic: record.topic,
@@ -168,12 +168,12 @@ impl Local {
         // Flushing a task can feed records to another task, which can in turn feed the next.
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.globals, Timestamp(0))?;
-            self.drain(id, found);
+            self.drain_task_output(id, found);
             self.process_in_transit(found)?;
         }
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.globals, Timestamp(0))?;
-            self.drain(id, found);
+            self.drain_task_output(id, found);
         }
         self.commit();
         Ok(())

@@ -1,7 +1,7 @@
 //! The logical plan of a query.
 
 use crate::aggregates::AggregateCall;
-use crate::ast::{Emit, Expression, ExpressionKind as Written, FromClause, Item, Select, Window, WindowKind};
+use crate::ast::{Emit, Expression, ExpressionKind as Written, FromClause, Select, SelectItem, Window, WindowKind};
 use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     /// The expressions evaluated for each result row, except those whose values are already in the record key.
     pub(crate) output_exprs: Vec<Expr>,
     /// Number of records skipped because they are not in their topic's format.
-    pub(crate) skipped_records: Arc<AtomicU64>,
+    pub(crate) skipped_record_count: Arc<AtomicU64>,
 }
 
 /// The grouping and aggregation step of a query.
@@ -79,7 +79,7 @@ impl Plan {
             window: self.windowing(),
             key_indexes: (0..keys).map(|at| vec![at]).collect(),
             window_start_index: Some(keys),
-            width: keys + 2 + group.aggregates.len(),
+            column_count: keys + 2 + group.aggregates.len(),
         }
     }
 
@@ -106,10 +106,10 @@ impl Plan {
 
 /// Plans a `SELECT`. `is_persistent` is true if the results are written to a topic, in which case different column naming rules
 /// apply.
-pub(crate) fn plan(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
     if !select.distinct || !is_persistent && select.emit.is_none() {
         return plan_select(
-            Relation::read(sources, &select.from, &select.joins, is_persistent)?,
+            Relation::plan_from_clause(sources, &select.from, &select.joins, is_persistent)?,
             sources,
             select,
             is_persistent,
@@ -123,7 +123,11 @@ pub(crate) fn plan(sources: &dyn SourceResolver, select: &Select, is_persistent:
         order_by: std::mem::take(&mut inner.order_by),
         emit: inner.emit.take(),
         limit: inner.limit.take(),
-        ..Select::new(select.pos, vec![(select.pos, Item::Wildcard)], FromClause::source(select.from.name.clone()))
+        ..Select::new(
+            select.pos,
+            vec![(select.pos, SelectItem::Wildcard)],
+            FromClause::source(select.from.name.clone()),
+        )
     };
     plan_select(Relation::plan_distinct(sources, inner)?, sources, &outer, is_persistent)
 }
@@ -140,7 +144,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
     let mut compiler = Compiler::new(&relation.columns, types, clock);
     let filter = filter.as_ref().map(|filter| compiler.compile_condition(filter)).transpose()?;
-    let partition = partition(&mut compiler, &relation, select)?;
+    let partition = compile_partition_by(&mut compiler, &relation, select)?;
     if is_grouped {
         return plan_grouped(sources, select, relation, filter, items, is_persistent);
     }
@@ -150,7 +154,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     if select.emit == Some(Emit::Final) {
         return error_at(select.pos, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
     }
-    let mut makers = TableFunctionCalls { width: relation.columns.len(), calls: Vec::new() };
+    let mut makers = TableFunctionCalls { input_column_count: relation.columns.len(), calls: Vec::new() };
     let items = SelectList(items.0, items.1, items.2, partition.clone().unwrap_or_default());
     let columns = items.compile(&relation.columns, &mut makers, is_persistent)?;
     if let Some((first, _)) = makers.calls.first()
@@ -184,14 +188,14 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         order_by,
         limit: select.limit,
         output_exprs: Vec::new(),
-        skipped_records: Arc::default(),
+        skipped_record_count: Arc::default(),
     })
 }
 
 fn is_grouped(select: &Select) -> bool {
     let has_calls = select.items.iter().any(|(_, item)| match item {
-        Item::Value(value, _) | Item::Fields(value) => has_aggregate(value),
-        Item::Wildcard | Item::QualifiedWildcard(_) => false,
+        SelectItem::Value(value, _) | SelectItem::Fields(value) => has_aggregate(value),
+        SelectItem::Wildcard | SelectItem::QualifiedWildcard(_) => false,
     });
     has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
 }
@@ -216,7 +220,11 @@ fn position_to_index(at: usize, number: i32, count: usize) -> Result<usize> {
 }
 
 /// Compiles `PARTITION BY`. `PARTITION BY NULL` yields an empty key.
-fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) -> Result<Option<Vec<Expr>>> {
+fn compile_partition_by(
+    compiler: &mut Compiler<'_>,
+    relation: &Relation,
+    select: &Select,
+) -> Result<Option<Vec<Expr>>> {
     let Some(first) = select.partition_by.first() else { return Ok(None) };
     if relation.is_table {
         return error_at(first.pos, "cannot change the key of a table; use GROUP BY to derive a new table");
@@ -251,18 +259,18 @@ struct WildcardContext<'a> {
 struct SelectList(Vec<(usize, Option<String>, Expression)>, UserDefinedTypes, Clock, Vec<Expr>);
 
 impl WildcardContext<'_> {
-    fn expand(&self, items: &[(usize, Item)]) -> Result<SelectList> {
+    fn expand(&self, items: &[(usize, SelectItem)]) -> Result<SelectList> {
         let mut named = Vec::new();
         for (at, item) in items {
             match item {
-                Item::Wildcard => self.expand_wildcard(*at, None, &mut named),
-                Item::QualifiedWildcard(table) => {
+                SelectItem::Wildcard => self.expand_wildcard(*at, None, &mut named),
+                SelectItem::QualifiedWildcard(table) => {
                     if !self.relation.columns.iter().any(|column| column.table == table.text) {
                         return error_at(table.position, format!("source {} is not in this query", table.text));
                     }
                     self.expand_wildcard(*at, Some(&table.text), &mut named);
                 }
-                Item::Fields(value) => {
+                SelectItem::Fields(value) => {
                     let compiled = Compiler::new(&self.relation.columns, self.types, self.clock).compile(value)?.ty;
                     let Type::Struct(fields) = &compiled else {
                         return error_at(value.pos, format!("->* requires a STRUCT, not {compiled}"));
@@ -272,7 +280,7 @@ impl WildcardContext<'_> {
                         named.push((*at, Some(name.clone()), Expression { pos: value.pos, kind }));
                     }
                 }
-                Item::Value(value, Some(name)) => {
+                SelectItem::Value(value, Some(name)) => {
                     if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
                         return error_at(
                             name.position,
@@ -281,7 +289,7 @@ impl WildcardContext<'_> {
                     }
                     named.push((*at, Some(name.text.clone()), value.clone()));
                 }
-                Item::Value(value, None) => named.push((*at, self.default_column_name(value), value.clone())),
+                SelectItem::Value(value, None) => named.push((*at, self.default_column_name(value), value.clone())),
             }
         }
         Ok(SelectList(named, self.types.clone(), self.clock, Vec::new()))
@@ -290,7 +298,7 @@ impl WildcardContext<'_> {
     /// Appends the columns that `*` expands to.
     fn expand_wildcard(&self, pos: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
         let columns = &self.relation.columns;
-        let is_join = matches!(self.relation.node, crate::planner::relation::Node::Join(..));
+        let is_join = matches!(self.relation.node, crate::planner::relation::RelationNode::Join(..));
         let is_match = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
             // Transient queries also return the window bounds.
@@ -403,7 +411,7 @@ impl SelectList {
 
 /// Collects table function calls, whose results are appended after the row's own columns.
 struct TableFunctionCalls {
-    width: usize,
+    input_column_count: usize,
     calls: Vec<(usize, Expr)>,
 }
 
@@ -418,7 +426,7 @@ impl CallResolver for TableFunctionCalls {
         compiler.allows_table_functions = false;
         let rows = rows?;
         self.calls.push((written.pos, rows.clone()));
-        Ok(Some(Expr::column(self.width + self.calls.len() - 1, rows.ty)))
+        Ok(Some(Expr::column(self.input_column_count + self.calls.len() - 1, rows.ty)))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::ast::{ExpressionKind as Written, Select};
 use crate::error::SqlError;
 use crate::expr::Expr;
 use crate::formats::Layout;
-use crate::planner::build::{End, Key, MaybeWindowedKey, append_window, build};
+use crate::planner::build::{Key, MaybeWindowedKey, ResultSink, append_window, build};
 use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window};
@@ -33,7 +33,7 @@ pub struct PersistentQuery {
     pub(crate) plan: Plan,
     /// The output stream or table.
     pub into: Arc<Source>,
-    pub(crate) writer: Writer,
+    pub(crate) writer: ResultWriter,
 }
 
 impl PersistentQuery {
@@ -42,10 +42,10 @@ impl PersistentQuery {
         statement: &str,
         plan: Plan,
         into: Arc<Source>,
-        writer: Writer,
+        writer: ResultWriter,
     ) -> PersistentQuery {
         // FNV-1a is implemented inline so that no library upgrade can change the hash.
-        let bytes = [statement.as_bytes(), plan.relation.schema().as_bytes()].concat();
+        let bytes = [statement.as_bytes(), plan.relation.describe_input_schema().as_bytes()].concat();
         let hash = bytes
             .iter()
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
@@ -120,7 +120,7 @@ pub(crate) enum OutputKey {
 
 /// Serializes result rows to records.
 #[derive(Clone, Debug)]
-pub(crate) struct Writer {
+pub(crate) struct ResultWriter {
     pub(crate) key: OutputKey,
     pub(crate) values: Vec<Expr>,
     pub(crate) value: Layout,
@@ -129,8 +129,8 @@ pub(crate) struct Writer {
     pub(crate) window: Option<Windowing>,
 }
 
-impl Writer {
-    fn key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, StreamsFailure> {
+impl ResultWriter {
+    fn encode_key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, StreamsFailure> {
         let written = match &self.key {
             OutputKey::Converted(from, to) => {
                 let Some((bare, _)) = split_window(key, self.window.filter(|_| window.is_none())) else {
@@ -140,7 +140,9 @@ impl Writer {
                 if from.decode(bare, |_| true, |at, value| parts[at] = value).is_none() {
                     return Ok(None);
                 }
-                let Some(mut written) = to.write(&parts).map_err(|error| StreamsFailure::Result(error.into()))? else {
+                let Some(mut written) =
+                    to.encode_for_topic(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
+                else {
                     return Ok(None);
                 };
                 written.extend_from_slice(&key[bare.len()..]);
@@ -157,11 +159,11 @@ impl Writer {
 
 /// The sink of a persistent query.
 struct TopicSink {
-    writer: Writer,
+    writer: ResultWriter,
     topic: String,
 }
 
-impl End for TopicSink {
+impl ResultSink for TopicSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let writer = Arc::new(self.writer);
         results.process(&[], move || WriteRows { writer: writer.clone(), values: Vec::new() }).to(&self.topic);
@@ -169,7 +171,7 @@ impl End for TopicSink {
 }
 
 struct WriteRows {
-    writer: Arc<Writer>,
+    writer: Arc<ResultWriter>,
     /// Column buffer, reused to avoid an allocation per row.
     values: Vec<Value>,
 }
@@ -188,18 +190,18 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             OutputKey::None => None,
             OutputKey::Unchanged if writer.window.is_none() => None,
             OutputKey::Computed(layout, by) => {
-                let of_key = || record.key.and_then(|key| writer.keys.row(key.key()));
+                let of_key = || record.key.and_then(|key| writer.keys.decode_row(key.key()));
                 let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
-                let row = row.unwrap_or_else(|| empty_row(writer.keys.width));
-                let parts: Vec<Value> = by.iter().map(|one| one.value(&row)).collect();
+                let row = row.unwrap_or_else(|| empty_row(writer.keys.column_count));
+                let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(&row)).collect();
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {
-                    layout.write(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
+                    layout.encode_for_topic(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
                 }
             }
             _ => match record.key {
-                Some(key) => writer.key(key.key(), key.window())?,
+                Some(key) => writer.encode_key(key.key(), key.window())?,
                 None => None,
             },
         };
@@ -208,15 +210,16 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             Some(Row(row)) => {
                 if let Some((column, time_column)) = &writer.time {
                     // Drop records whose timestamp cannot be extracted.
-                    let Some(time) = extract_timestamp(&column.value(row), time_column).filter(|time| *time >= 0)
+                    let Some(time) =
+                        extract_timestamp(&column.eval_or_null(row), time_column).filter(|time| *time >= 0)
                     else {
                         return Ok(());
                     };
                     timestamp = Timestamp(time);
                 }
                 self.values.clear();
-                self.values.extend(writer.values.iter().map(|one| one.value(row)));
-                writer.value.write(&self.values).map_err(|error| StreamsFailure::Result(error.into()))?
+                self.values.extend(writer.values.iter().map(|one| one.eval_or_null(row)));
+                writer.value.encode_for_topic(&self.values).map_err(|error| StreamsFailure::Result(error.into()))?
             }
             None => None,
         };
@@ -268,12 +271,12 @@ pub struct ResultUpdate {
 
 impl TransientQuery {
     /// Name of the virtual output topic, which exists only inside the process.
-    pub const TOPIC: &str = "answers";
+    pub const OUTPUT_TOPIC: &str = "answers";
 
     /// Returns the input topics, including those of subqueries.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        let inner = self.inner().iter().flat_map(|inner| inner.topics());
+        let inner = self.subqueries().iter().flat_map(|inner| inner.topics());
         let mut topics: Vec<String> = self.plan.relation.topics().into_iter().chain(inner).collect();
         let mut seen = BTreeSet::new();
         topics.retain(|topic| seen.insert(topic.clone()));
@@ -290,7 +293,7 @@ impl TransientQuery {
     /// Returns the subqueries. Evaluate them first, then pass their rows to [`TransientQuery::with_subquery_results`]
     /// to get the query to run.
     #[must_use]
-    pub fn inner(&self) -> &[Arc<TransientQuery>] {
+    pub fn subqueries(&self) -> &[Arc<TransientQuery>] {
         self.open.as_ref().map_or(&[], |open| &open.inner)
     }
 
@@ -310,7 +313,7 @@ impl TransientQuery {
             }
         });
         let mut transient = open.catalog.plan_resolved(&select)?;
-        transient.plan.skipped_records = Arc::clone(&self.plan.skipped_records);
+        transient.plan.skipped_record_count = Arc::clone(&self.plan.skipped_record_count);
         Ok(transient)
     }
 
@@ -322,8 +325,8 @@ impl TransientQuery {
 
     /// Returns the number of records skipped so far because they are not in their topic's format.
     #[must_use]
-    pub fn skipped_records(&self) -> u64 {
-        self.plan.skipped_records.load(Relaxed)
+    pub fn skipped_record_count(&self) -> u64 {
+        self.plan.skipped_record_count.load(Relaxed)
     }
 
     /// Returns whether result rows can be shown as they arrive. This is possible if they will not be replaced or sorted
@@ -339,7 +342,7 @@ impl TransientQuery {
         self.plan.limit
     }
 
-    /// Builds the query's topology. [`TransientQuery::read`] decodes its output.
+    /// Builds the query's topology. [`TransientQuery::decode_output_record`] decodes its output.
     ///
     /// # Errors
     ///
@@ -347,7 +350,7 @@ impl TransientQuery {
     pub fn topology(&self) -> Result<Arc<Topology>, Invalid> {
         Topology::build("answer", |builder| {
             let columns = self.plan.output_exprs.clone();
-            let keys = self.deleted();
+            let keys = self.deleted_row_decoder();
             build(
                 builder,
                 &self.plan,
@@ -363,13 +366,13 @@ impl TransientQuery {
     }
 
     /// Returns a decoder that rebuilds the key columns of a deleted row from its serialized key.
-    fn deleted(&self) -> KeyRowDecoder {
+    fn deleted_row_decoder(&self) -> KeyRowDecoder {
         self.plan.result_keys()
     }
 
     /// Decodes a record that the topology wrote to the output topic. Returns `None` for other topics.
     #[must_use]
-    pub fn read(
+    pub fn decode_output_record(
         &self,
         topic: &str,
         key: Option<&[u8]>,
@@ -377,7 +380,7 @@ impl TransientQuery {
         timestamp: Timestamp,
     ) -> Option<ResultUpdate> {
         let row = value.and_then(|value| Row::decode(value).ok());
-        (topic == TransientQuery::TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
+        (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
     }
 
     /// Reduces all results, in arrival order, to the final rows, applying `ORDER BY` and `LIMIT`.
@@ -423,10 +426,10 @@ struct QueryResultSink {
     is_table: bool,
 }
 
-impl End for QueryResultSink {
+impl ResultSink for QueryResultSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let end = Arc::new(self);
-        results.process(&[], move || ResultRowProcessor(end.clone())).to(TransientQuery::TOPIC);
+        results.process(&[], move || ResultRowProcessor(end.clone())).to(TransientQuery::OUTPUT_TOPIC);
     }
 }
 
@@ -446,11 +449,11 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
             (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),
         });
-        let row = |row: &[Value]| Row(columns.iter().map(|column| column.value(row)).collect());
+        let row = |row: &[Value]| Row(columns.iter().map(|column| column.eval_or_null(row)).collect());
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
             // A push query reports a deletion as a row with only its key columns set.
-            None if *is_push && *is_table => key.as_ref().and_then(|key| keys.row(key)).map(|found| row(&found)),
+            None if *is_push && *is_table => key.as_ref().and_then(|key| keys.decode_row(key)).map(|found| row(&found)),
             None => None,
         };
         context.forward_with_timestamp(&key, &result, record.timestamp, Headers::NONE)
@@ -461,7 +464,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
 mod tests {
     use crate::{Catalog, StatementOutcome};
 
-    fn id(of_n: &str, query: &str) -> String {
+    fn query_id(of_n: &str, query: &str) -> String {
         let mut catalog = Catalog::new(|| 0);
         for name in ["s", "t"] {
             let declared = format!(
@@ -523,9 +526,9 @@ mod tests {
 
     #[test]
     fn query_id_ignores_formatting_but_changes_with_statement_or_input_types() {
-        let first = id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
-        assert_eq!(first, id("INT", "insert into t -- again\n select * from s where n > 1"));
-        assert_ne!(first, id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));
-        assert_ne!(first, id("BIGINT", "INSERT INTO t SELECT * FROM s WHERE n > 1"));
+        let first = query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
+        assert_eq!(first, query_id("INT", "insert into t -- again\n select * from s where n > 1"));
+        assert_ne!(first, query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));
+        assert_ne!(first, query_id("BIGINT", "INSERT INTO t SELECT * FROM s WHERE n > 1"));
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn split_window(key: &[u8], windowing: Option<Windowing>) -> Option<S
 }
 
 /// Reads the records of one source.
-pub(crate) struct Reader {
+pub(crate) struct SourceReader {
     source: Arc<Source>,
     /// For each column of the row, whether the query uses it.
     used_columns: Vec<bool>,
@@ -54,15 +54,15 @@ pub(crate) struct Reader {
     canonical_key_layout: Layout,
 }
 
-impl Reader {
-    pub(crate) fn new(source: Arc<Source>, mut used_columns: Vec<bool>) -> Reader {
+impl SourceReader {
+    pub(crate) fn new(source: Arc<Source>, mut used_columns: Vec<bool>) -> SourceReader {
         let index = |name: &str| source.columns.iter().position(|column| column.name == name);
         let time = source.time.as_ref().and_then(|time| index(&time.name));
         if let Some(at) = time {
             used_columns[at] = true;
         }
         let values: Vec<usize> = source.value.columns.iter().filter_map(|(name, _)| index(name)).collect();
-        let keys = source.keys();
+        let keys = source.key_column_count();
         let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
         let rewrites_key = match source.key.format {
             Format::Delimited(_) => true,
@@ -70,7 +70,7 @@ impl Reader {
             Format::SchemaBased(_) => true,
             Format::Kafka | Format::None => false,
         };
-        Reader {
+        SourceReader {
             uses_key: used_columns[..keys].contains(&true) || rewrites_key,
             uses_value: values.iter().any(|at| used_columns[*at]),
             uses_any_column: used_columns.contains(&true) || rewrites_key,
@@ -85,7 +85,7 @@ impl Reader {
 
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
     pub(crate) fn fetch_schemas(&self, raw: &RawEvent<'_>) -> Result<(), FormatError> {
-        self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
+        self.source.key.fetch_schema(raw.key.filter(|_| self.source.key_column_count() > 0))?;
         self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
     }
 
@@ -93,9 +93,9 @@ impl Reader {
     pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
         let source = &*self.source;
         let mut row = if self.uses_any_column { empty_row(self.used_columns.len()) } else { Vec::new() };
-        let mut key = raw.key.filter(|_| source.keys() > 0).map(<[u8]>::to_vec);
+        let mut key = raw.key.filter(|_| source.key_column_count() > 0).map(<[u8]>::to_vec);
         let mut window = None;
-        if let Some(bytes) = raw.key.filter(|_| source.keys() > 0) {
+        if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
             let (bare, found) = split_window(bytes, source.window)?;
             window = found;
             if self.uses_key {
@@ -106,7 +106,7 @@ impl Reader {
                 )?;
             }
             if self.rewrites_key {
-                let mut written = self.canonical_key_layout.encode(&row[..source.keys()]);
+                let mut written = self.canonical_key_layout.encode_without_schema(&row[..source.key_column_count()]);
                 if let (Some(written), Some(_)) = (&mut written, found) {
                     written.extend_from_slice(&bytes[bare.len()..]);
                 }
@@ -120,12 +120,13 @@ impl Reader {
             source.value.decode(value, is_needed, |at, value| row[self.values[at]] = value)?;
         }
         self.read_headers(raw, &mut row);
-        let timestamp = match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.keys())) {
-            (Some(at), true) => {
-                Timestamp(extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?)
-            }
-            _ => raw.timestamp,
-        };
+        let timestamp =
+            match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.key_column_count())) {
+                (Some(at), true) => {
+                    Timestamp(extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?)
+                }
+                _ => raw.timestamp,
+            };
         if raw.value.is_none() || !self.uses_any_column {
             return Some((key, raw.value.map(|_| Row(row)), timestamp));
         }
@@ -141,21 +142,21 @@ impl Reader {
     }
 
     fn read_headers(&self, raw: &RawEvent<'_>, row: &mut [Value]) {
-        use crate::ast::Role;
+        use crate::ast::DeclaredColumnRole;
         for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used_columns[*at]) {
             let bytes = |value: &Option<Vec<u8>>| {
                 value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
             };
             let headers = &raw.headers.0;
             match &column.role {
-                Role::Headers => {
+                DeclaredColumnRole::Headers => {
                     let pair = |(name, value): &(String, Option<Vec<u8>>)| {
                         Value::Struct(vec![name.as_str().into(), bytes(value)].into())
                     };
                     row[at] = headers.iter().map(pair).collect::<Vec<_>>().into();
                 }
                 // If several headers have the same name, the last one wins.
-                Role::Header(name) => {
+                DeclaredColumnRole::Header(name) => {
                     row[at] =
                         headers.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value));
                 }
@@ -168,7 +169,7 @@ impl Reader {
 /// Extracts a timestamp from a column value.
 pub(crate) fn extract_timestamp(value: &Value, column: &TimeColumn) -> Option<i64> {
     match (value, &column.pattern) {
-        (Value::Text(text), Some(pattern)) => pattern.read(text, &TimeZone::UTC),
+        (Value::Text(text), Some(pattern)) => pattern.parse_timestamp(text, &TimeZone::UTC),
         (value, _) => value.as_i64(),
     }
 }
@@ -181,7 +182,7 @@ pub(crate) struct KeyRowDecoder {
     pub(crate) key_indexes: Vec<Vec<usize>>,
     /// Row index of the window start, which is followed by the window end.
     pub(crate) window_start_index: Option<usize>,
-    pub(crate) width: usize,
+    pub(crate) column_count: usize,
 }
 
 impl KeyRowDecoder {
@@ -191,12 +192,12 @@ impl KeyRowDecoder {
             window: relation.window,
             key_indexes: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),
             window_start_index: relation.columns.iter().position(|column| column.name == PSEUDO_COLUMNS[3]),
-            width: relation.columns.len(),
+            column_count: relation.columns.len(),
         }
     }
 
-    pub(crate) fn row(&self, key: &Key) -> Option<Vec<Value>> {
-        let mut row = empty_row(self.width);
+    pub(crate) fn decode_row(&self, key: &Key) -> Option<Vec<Value>> {
+        let mut row = empty_row(self.column_count);
         let (bare, window) = split_window(key, self.window)?;
         if let (Some(at), Some((start, end))) = (self.window_start_index, window) {
             (row[at], row[at + 1]) = (Value::BigInt(start), Value::BigInt(end));

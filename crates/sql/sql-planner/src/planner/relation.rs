@@ -1,6 +1,6 @@
 //! The input relation of a query: one source, or a join of several.
 
-use crate::ast::{FromClause, Join, JoinKind, Within};
+use crate::ast::{FromClause, Join, JoinKind, WithinClause};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
@@ -18,7 +18,7 @@ mod subqueries;
 /// A stream or table of rows with named columns.
 #[derive(Debug)]
 pub(crate) struct Relation {
-    pub(crate) node: Node,
+    pub(crate) node: RelationNode,
     pub(crate) columns: Vec<Column>,
     pub(crate) is_table: bool,
     /// Layout of the record keys.
@@ -32,7 +32,7 @@ pub(crate) struct Relation {
 }
 
 #[derive(Debug)]
-pub(crate) enum Node {
+pub(crate) enum RelationNode {
     /// A source, and which of its columns are used.
     Source(Arc<Source>, Vec<bool>),
     Join(Box<JoinedRelation>),
@@ -52,7 +52,7 @@ pub(crate) enum Node {
 #[derive(Clone, Debug)]
 pub(crate) enum JoinStrategy {
     /// Stream-stream join within a time window.
-    Streams(Within),
+    Streams(WithinClause),
     /// Stream-table join: each record is matched with the table's current row.
     StreamTable,
     /// Table-table join on the primary key.
@@ -69,7 +69,7 @@ pub(crate) struct JoinedRelation {
     pub(crate) strategy: JoinStrategy,
     /// The expressions that the join compares for equality: one list for the left side and one for the right. Each list
     /// is evaluated against its own side's row.
-    pub(crate) on: [Vec<Expr>; 2],
+    pub(crate) join_key_exprs: [Vec<Expr>; 2],
     /// Additional join condition, over the combined row.
     pub(crate) extra_condition: Option<Expr>,
     /// For each side, whether it must be rekeyed before the join.
@@ -85,18 +85,20 @@ pub(crate) trait SourceResolver {
     fn types(&self) -> &UserDefinedTypes;
     fn clock(&self) -> Clock;
     /// Returns the configured maximum array size for an aggregate function, if any.
-    fn limit(&self, aggregate: &str) -> Option<usize>;
+    fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize>;
 }
 
 impl Relation {
     fn from_source(source: Arc<Source>, alias: &str) -> Relation {
-        let columns = source.row(alias);
+        let columns = source.input_columns(alias);
         Relation {
             is_table: source.is_table,
             key: source.key.internal_key_layout(),
             window: source.window,
-            keys: (0..source.keys()).map(|at| vec![Expr::column(at, source.columns[at].data_type.clone())]).collect(),
-            node: Node::Source(source.clone(), vec![false; columns.len()]),
+            keys: (0..source.key_column_count())
+                .map(|at| vec![Expr::column(at, source.columns[at].data_type.clone())])
+                .collect(),
+            node: RelationNode::Source(source.clone(), vec![false; columns.len()]),
             columns,
             first_source: source,
         }
@@ -117,12 +119,12 @@ impl Relation {
             window: None,
             keys,
             first_source,
-            node: Node::LatestWindows(Box::new(self)),
+            node: RelationNode::LatestWindows(Box::new(self)),
         })
     }
 
     /// Plans a `FROM` clause with its joins. `is_persistent` is true if the results are written to a topic.
-    pub(crate) fn read(
+    pub(crate) fn plan_from_clause(
         sources: &dyn SourceResolver,
         from: &FromClause,
         joins: &[Join],
@@ -160,7 +162,7 @@ impl Relation {
 
     fn join(self, sources: &dyn SourceResolver, join: &Join, right: Relation) -> Result<Relation> {
         let left = self;
-        let mut conditions = JoinConditions::read(sources, &left, &right, &join.on)?;
+        let mut conditions = JoinConditions::analyze(sources, &left, &right, &join.on)?;
         if right.is_table {
             conditions.match_key_columns(&right.keys);
         } else {
@@ -171,7 +173,7 @@ impl Relation {
         }
         let on = [0, 1].map(|side| conditions.equi_pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
         let also = and_all(conditions.residual);
-        let strategy = left.strategy(join, &right, &on)?;
+        let strategy = left.choose_join_strategy(join, &right, &on)?;
         if also.is_some() {
             check_extra_condition(join, &strategy)?;
         }
@@ -184,12 +186,12 @@ impl Relation {
         let mut key = sides[lead].key.clone();
         key.columns = on[lead].iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
         key.is_wrapped = key.columns.len() != 1;
-        if key.format == Format::None || key.check(join.pos, true).is_err() {
+        if key.format == Format::None || key.check_columns_supported(join.pos, true).is_err() {
             if stays(lead) {
-                key.check(join.pos, true)?;
+                key.check_columns_supported(join.pos, true)?;
             }
             key.format = Format::Json;
-            key.check(join.pos, true)?;
+            key.check_columns_supported(join.pos, true)?;
         }
         let rekeys = [0, 1].map(|side| {
             !stays(side)
@@ -204,7 +206,7 @@ impl Relation {
         Ok(Relation::build_join(left, right, join.kind, strategy, (on, also), rekeys, key, Some(window)))
     }
 
-    fn strategy(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
+    fn choose_join_strategy(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
                 return error_at(
@@ -267,7 +269,7 @@ impl Relation {
         right: Relation,
         kind: JoinKind,
         strategy: JoinStrategy,
-        (on, extra_condition): ([Vec<Expr>; 2], Option<Expr>),
+        (join_key_exprs, extra_condition): ([Vec<Expr>; 2], Option<Expr>),
         needs_rekey: [bool; 2],
         key: Layout,
         window: Option<Option<Windowing>>,
@@ -279,8 +281,11 @@ impl Relation {
             let equal = same.cloned().unwrap_or_else(|| vec![one.clone()]);
             equal.into_iter().map(|one| one.with_shifted_columns(shift)).collect::<Vec<Expr>>()
         };
-        let mut keys: Vec<Vec<Expr>> =
-            on[0].iter().zip(&on[1]).map(|(a, b)| [equal(&left, a, 0), equal(&right, b, width)].concat()).collect();
+        let mut keys: Vec<Vec<Expr>> = join_key_exprs[0]
+            .iter()
+            .zip(&join_key_exprs[1])
+            .map(|(a, b)| [equal(&left, a, 0), equal(&right, b, width)].concat())
+            .collect();
         let is_foreign = matches!(strategy, JoinStrategy::ForeignKey);
         let has_synthetic_key = !is_foreign
             && (kind == JoinKind::Full || keys.iter().any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
@@ -292,12 +297,12 @@ impl Relation {
                     name = format!("ROWKEY_{next}");
                     next += 1;
                 }
-                let synthetic = Expr::column(columns.len(), on[0][at].ty.clone());
+                let synthetic = Expr::column(columns.len(), join_key_exprs[0][at].ty.clone());
                 *equal = if kind == JoinKind::Full { vec![synthetic] } else { [&equal[..], &[synthetic]].concat() };
                 columns.push(Column {
                     table: String::new(),
                     name,
-                    sql_type: on[0][at].ty.clone(),
+                    sql_type: join_key_exprs[0][at].ty.clone(),
                     role: ColumnRole::Key,
                 });
             }
@@ -310,12 +315,12 @@ impl Relation {
             keys,
             first_source: left.first_source.clone(),
             columns,
-            node: Node::Join(Box::new(JoinedRelation {
+            node: RelationNode::Join(Box::new(JoinedRelation {
                 left,
                 right,
                 kind,
                 strategy,
-                on,
+                join_key_exprs,
                 extra_condition,
                 needs_rekey,
                 key,
@@ -327,27 +332,27 @@ impl Relation {
     /// Marks the columns that are needed, so that sources decode no others.
     pub(crate) fn mark_used_columns(&mut self, needed: &[bool]) {
         match &mut self.node {
-            Node::Source(_, used) => used.iter_mut().zip(needed).for_each(|(used, needed)| *used |= needed),
+            RelationNode::Source(_, used) => used.iter_mut().zip(needed).for_each(|(used, needed)| *used |= needed),
             // Subqueries in `FROM` have already marked their own sources.
-            Node::Queries(_) | Node::KeyedUnion(_) | Node::Distinct(_) => {}
-            Node::Subquery(subquery) => subquery.mark_used_columns(needed),
-            Node::LatestWindows(windows) => {
+            RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
+            RelationNode::Subquery(subquery) => subquery.mark_used_columns(needed),
+            RelationNode::LatestWindows(windows) => {
                 // The pseudo columns are needed to find the latest window.
                 let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
                 let needed = needed.iter().zip(&windows.columns).map(|(needed, column)| *needed || is_needed(column));
                 let needed: Vec<bool> = needed.collect();
                 windows.mark_used_columns(&needed);
             }
-            Node::Join(join) => {
+            RelationNode::Join(join) => {
                 let width = join.left.columns.len();
-                let JoinedRelation { left, right, on, extra_condition, .. } = &mut **join;
+                let JoinedRelation { left, right, join_key_exprs, extra_condition, .. } = &mut **join;
                 let mut needed = needed.to_vec();
                 extra_condition
                     .iter()
                     .for_each(|extra_condition| extra_condition.for_each_column(&mut |at| needed[at] = true));
                 for (side, relation, shift) in [(0, left, 0), (1, right, width)] {
                     let mut needed = needed[shift..shift + relation.columns.len()].to_vec();
-                    on[side].iter().for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
+                    join_key_exprs[side].iter().for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
                     relation.mark_used_columns(&needed);
                 }
             }
@@ -357,17 +362,19 @@ impl Relation {
     /// Returns the child relations.
     pub(crate) fn children(&self) -> Vec<&Relation> {
         match &self.node {
-            Node::Source(..) => Vec::new(),
-            Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().map(|plan| &plan.relation).collect(),
-            Node::LatestWindows(all) | Node::Distinct(all) => vec![all],
-            Node::Join(join) => vec![&join.left, &join.right],
-            Node::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
+            RelationNode::Source(..) => Vec::new(),
+            RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
+                plans.iter().map(|plan| &plan.relation).collect()
+            }
+            RelationNode::LatestWindows(all) | RelationNode::Distinct(all) => vec![all],
+            RelationNode::Join(join) => vec![&join.left, &join.right],
+            RelationNode::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
         }
     }
 
     /// Visits each source together with its used columns.
     pub(crate) fn for_each_source(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
-        if let Node::Source(source, used) = &self.node {
+        if let RelationNode::Source(source, used) = &self.node {
             see(source, used);
         }
         self.children().into_iter().for_each(|part| part.for_each_source(see));
@@ -376,9 +383,11 @@ impl Relation {
     /// Returns whether the records of `topic` trigger results, as opposed to only being looked up.
     pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
         match &self.node {
-            Node::Source(source, _) => source.topic == topic,
-            Node::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable) => join.left.is_driven_by(topic),
-            Node::Subquery(subquery) => subquery.outer.is_driven_by(topic),
+            RelationNode::Source(source, _) => source.topic == topic,
+            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable) => {
+                join.left.is_driven_by(topic)
+            }
+            RelationNode::Subquery(subquery) => subquery.outer.is_driven_by(topic),
             _ => self.children().into_iter().any(|part| part.is_driven_by(topic)),
         }
     }
@@ -397,21 +406,23 @@ impl Relation {
     /// Appends a description of the state store contents.
     pub(crate) fn describe_state(&self, text: &mut String) {
         match &self.node {
-            Node::Source(source, used) => {
+            RelationNode::Source(source, used) => {
                 let used = self.columns.iter().zip(used).filter(|(_, used)| **used);
                 let columns: Vec<String> =
                     used.map(|(column, _)| format!("{} {}", column.name, column.sql_type)).collect();
                 text.push_str(&format!("{}: {}\n", source.topic, columns.join(", ")));
             }
-            Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().for_each(|plan| plan.describe_state(text)),
-            Node::Subquery(subquery) => subquery.describe_state(text),
-            Node::Distinct(all) => {
+            RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
+                plans.iter().for_each(|plan| plan.describe_state(text))
+            }
+            RelationNode::Subquery(subquery) => subquery.describe_state(text),
+            RelationNode::Distinct(all) => {
                 all.describe_state(text);
                 let types: Vec<String> = all.columns.iter().map(|column| column.sql_type.to_string()).collect();
                 text.push_str(&format!("distinct: {}\n", types.join(", ")));
             }
-            Node::LatestWindows(windows) => windows.describe_state(text),
-            Node::Join(join) => {
+            RelationNode::LatestWindows(windows) => windows.describe_state(text),
+            RelationNode::Join(join) => {
                 join.left.describe_state(text);
                 join.right.describe_state(text);
             }
@@ -430,7 +441,7 @@ impl Relation {
     }
 
     /// Returns the input topics with the names and types of their used columns.
-    pub(crate) fn schema(&self) -> String {
+    pub(crate) fn describe_input_schema(&self) -> String {
         let mut text = String::new();
         self.for_each_source(&mut |source, used| {
             text.push_str(&source.topic);

@@ -1,7 +1,7 @@
 //! Infers columns from registered schemas, and parses the options that select a schema.
 
 use super::{DeclaredColumn, PSEUDO_COLUMNS, WithOptions};
-use crate::ast::Role;
+use crate::ast::DeclaredColumnRole;
 use crate::error::{Result, SqlError, error_at};
 use crate::formats::{
     Codec, Field, Format, KeyOrValue, Layout, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaOptions, SchemaShape,
@@ -12,34 +12,37 @@ use std::sync::Arc;
 
 impl WithOptions {
     /// Parses the schema options for keys or values, rejecting those that do not apply to the format.
-    pub(crate) fn schema(&self, side: KeyOrValue, format: Format) -> Result<SchemaOptions> {
-        let [id, full_name, nulls] = side.schema_options();
+    pub(crate) fn parse_schema_options(&self, side: KeyOrValue, format: Format) -> Result<SchemaOptions> {
+        let [id, full_name, nulls] = side.schema_option_names();
         let name = format.name();
         let is_protobuf = [PROTOBUF, PROTOBUF_NOSR].contains(&name);
         for (option, applies) in
             [(id, format.needs_registry()), (full_name, is_protobuf || name == "AVRO"), (nulls, is_protobuf)]
         {
-            if !applies && self.text(option).is_some() {
+            if !applies && self.string_option(option).is_some() {
                 return error_at(
                     self.position_of(option),
                     format!("{option} does not apply to format {name}; remove it"),
                 );
             }
         }
-        if self.text(full_name).is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part))) {
+        if self
+            .string_option(full_name)
+            .is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part)))
+        {
             return error_at(
                 self.position_of(full_name),
                 format!("{full_name} must be a name such as 'com.example.Order'"),
             );
         }
-        let uses_wrapper_types = match self.text(nulls).map(str::to_uppercase).as_deref() {
+        let uses_wrapper_types = match self.string_option(nulls).map(str::to_uppercase).as_deref() {
             None | Some("OPTIONAL") => false,
             Some("WRAPPER") => true,
             Some(_) => return error_at(self.position_of(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
         };
         Ok(SchemaOptions {
-            id: self.number(id)?,
-            full_name: self.text(full_name).map(str::to_owned),
+            id: self.int_option(id)?,
+            full_name: self.string_option(full_name).map(str::to_owned),
             uses_wrapper_types,
         })
     }
@@ -58,8 +61,8 @@ impl Subject<'_> {
     /// Appends the columns that the subject's schema defines. Adds nothing if there is no schema, or if the statement
     /// already declares columns for this part of the record (key or value).
     pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
-        let role = if self.side == KeyOrValue::Key { Role::Key } else { Role::Value };
-        let (option, has_id) = (self.id_option(), self.options.text(self.id_option()).is_some());
+        let role = if self.side == KeyOrValue::Key { DeclaredColumnRole::Key } else { DeclaredColumnRole::Value };
+        let (option, has_id) = (self.id_option(), self.options.string_option(self.id_option()).is_some());
         if columns.iter().any(|column| column.role == role) {
             let reason =
                 format!("the schema of {option} already defines these columns; remove either {option} or the columns");
@@ -68,7 +71,7 @@ impl Subject<'_> {
         let Some(codec) = self.codec()? else { return Ok(()) };
         // ksqlDB preserves the case of field names if the schema is selected by ID.
         let data_type = codec.shape.to_type(if has_id { NameCase::Exact } else { NameCase::Upper });
-        for (name, data_type) in self.columns(data_type)? {
+        for (name, data_type) in self.type_to_columns(data_type)? {
             let is_free = !PSEUDO_COLUMNS.contains(&name.as_str()) && !columns.iter().any(|known| known.name == name);
             match (is_free, self.side) {
                 (true, _) => columns.push(DeclaredColumn { name, data_type, role: role.clone() }),
@@ -84,16 +87,16 @@ impl Subject<'_> {
                 (false, KeyOrValue::Value) => {}
             }
         }
-        columns.sort_by_key(|column| column.role != Role::Key);
+        columns.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
         Ok(())
     }
 
     /// Converts a schema's type to columns. A key schema becomes a single `ROWKEY` column, unless the format is
     /// Protobuf. A value schema becomes one column per field, or a single `ROWVAL` column if `WRAP_SINGLE_VALUE` is
     /// false.
-    fn columns(&self, ty: Type) -> Result<Vec<(String, Type)>> {
+    fn type_to_columns(&self, ty: Type) -> Result<Vec<(String, Type)>> {
         let is_unwrapped =
-            self.options.text("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
+            self.options.string_option("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
         match (self.side, ty) {
             (KeyOrValue::Key, ty) if self.format.name() != PROTOBUF => Ok(vec![("ROWKEY".to_owned(), ty)]),
             (KeyOrValue::Value, ty) if is_unwrapped => Ok(vec![("ROWVAL".to_owned(), ty)]),
@@ -111,7 +114,9 @@ impl Subject<'_> {
     /// Fails if the statement specifies a schema ID and the query's result columns do not match that schema.
     pub(crate) fn check_matches_schema(&self, layout: &Layout) -> Result<()> {
         let option = self.id_option();
-        let Some(codec) = self.options.text(option).map(|_| self.codec()).transpose()?.flatten() else { return Ok(()) };
+        let Some(codec) = self.options.string_option(option).map(|_| self.codec()).transpose()?.flatten() else {
+            return Ok(());
+        };
         let written = match &layout.columns[..] {
             [(_, ty)] if !layout.is_wrapped => ty.clone(),
             columns => Type::Struct(columns.into()),
@@ -131,12 +136,13 @@ impl Subject<'_> {
         if !self.format.needs_registry() {
             return Ok(None);
         }
-        let (subject, options) = (self.side.subject(self.topic), self.options.schema(self.side, self.format)?);
+        let (subject, options) =
+            (self.side.subject(self.topic), self.options.parse_schema_options(self.side, self.format)?);
         let found = self
             .registry
             .declared_codec(&subject, &options)
             .map_err(|reason| SqlError::new(self.id_option_pos(), reason))?;
-        match found.as_ref().map(|codec| codec.format()).filter(|found| *found != self.format.name()) {
+        match found.as_ref().map(|codec| codec.format_name()).filter(|found| *found != self.format.name()) {
             Some(found) => {
                 let option = format!("{}_FORMAT", self.side.name().to_uppercase());
                 error_at(
@@ -149,7 +155,7 @@ impl Subject<'_> {
     }
 
     fn id_option(&self) -> &'static str {
-        self.side.schema_options()[0]
+        self.side.schema_option_names()[0]
     }
 
     fn id_option_pos(&self) -> usize {

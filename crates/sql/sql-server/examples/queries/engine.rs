@@ -1,6 +1,6 @@
 //! Runs the SQL engine in its own process, so that its memory and CPU time are measured separately from the node's.
 
-use crate::node::{failed, message_error};
+use crate::node::{error_with_context, message_error};
 use client::{Client, ClientOptions};
 use http_server::{Listener, ListenerOptions};
 use schema_registry::{AnonymousPolicy, AuthConfig, Cluster};
@@ -15,12 +15,12 @@ pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
     let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());
-    std::io::stdout().flush().map_err(|error| failed("failed to flush stdout", error))?;
-    let auth_config = AuthConfig::open(AnonymousPolicy::Trusted);
-    let entry = engine.entry();
+    std::io::stdout().flush().map_err(|error| error_with_context("failed to flush stdout", error))?;
+    let auth_config = AuthConfig::without_login(AnonymousPolicy::Trusted);
+    let entry = engine.session_factory();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let both = LocalSet::new();
     both.spawn_local(serve_postgres(postgres, entry.session(client), None, None));
     let error = both.run_until(serve(rest, entry, auth_config)).await;
-    Err(failed("the engine stopped", error))
+    Err(error_with_context("the engine stopped", error))
 }

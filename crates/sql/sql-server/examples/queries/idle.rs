@@ -25,12 +25,12 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
     println!("first query: first result after {} ms", time_to_first_result(&node, &client, "first").await?);
     sleep(IDLE_WAIT).await;
     let (cpu, memory) = measure_idle(&node).await?;
-    let threads = node.threads();
+    let threads = node.engine_thread_count();
     println!("1 query: {memory:.0} MiB, {threads} threads, {cpu:.1} % of a core when idle");
     let started = Instant::now();
     for first in (0..count).step_by(STATEMENTS_PER_REQUEST) {
         let numbers = first..count.min(first + STATEMENTS_PER_REQUEST);
-        node.execute(&numbers.map(statement).collect::<String>())?;
+        node.execute(&numbers.map(create_query_statement).collect::<String>())?;
     }
     println!("started {count} queries in {:.1} s", started.elapsed().as_secs_f64());
     println!("one more query: first result after {} ms", time_to_first_result(&node, &client, "last").await?);
@@ -38,14 +38,14 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
     let (cpu_then, memory_then) = measure_idle(&node).await?;
     println!(
         "{count} more queries: {memory_then:.0} MiB, {} threads, {cpu_then:.1} % of a core when idle; {:.0} KiB each",
-        node.threads(),
+        node.engine_thread_count(),
         (memory_then - memory) * 1024.0 / count as f64
     );
     Ok(())
 }
 
 /// Returns a filter query if `number` is even, and a count query if it is odd.
-fn statement(number: usize) -> String {
+fn create_query_statement(number: usize) -> String {
     match number % 2 {
         0 => format!("CREATE STREAM some_{number} AS SELECT * FROM sales WHERE n = {number};"),
         _ => format!("CREATE TABLE sold_{number} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"),

@@ -24,17 +24,21 @@ pub(crate) fn message_error(sentence: impl ToString) -> Error {
     Error::Other(sentence.to_string())
 }
 
-pub(crate) fn failed(context: &str, error: impl std::fmt::Display) -> Error {
+pub(crate) fn error_with_context(context: &str, error: impl std::fmt::Display) -> Error {
     message_error(format!("{context}: {error}"))
 }
 
 /// Starts a process and returns it with the text that it prints after `ready`.
-fn start(command: &mut Command) -> Result<(Child, String), Error> {
-    let mut process =
-        command.stdout(Stdio::piped()).spawn().map_err(|error| failed("failed to start the process", error))?;
+fn spawn_until_ready(command: &mut Command) -> Result<(Child, String), Error> {
+    let mut process = command
+        .stdout(Stdio::piped())
+        .spawn()
+        .map_err(|error| error_with_context("failed to start the process", error))?;
     let mut line = String::new();
     let output = process.stdout.as_mut().expect("stdout should be piped");
-    BufReader::new(output).read_line(&mut line).map_err(|error| failed("failed to start the process", error))?;
+    BufReader::new(output)
+        .read_line(&mut line)
+        .map_err(|error| error_with_context("failed to start the process", error))?;
     let ready = line.trim().strip_prefix("ready ").map(str::to_owned);
     Ok((process, ready.ok_or_else(|| message_error(format!("the process failed to start: `{line}`")))?))
 }
@@ -44,9 +48,11 @@ impl Node {
         let dir = std::env::temp_dir().join(format!("thalweg-queries-{}", std::process::id()));
         let mut command = Command::new(binary);
         let (node, bootstrap) =
-            start(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(dir.join("data")))?;
-        let current_exe = std::env::current_exe().map_err(|error| failed("failed to start the process", error))?;
-        let (engine, ports) = start(Command::new(current_exe).args(["engine", &bootstrap]).arg(dir.join("engine")))?;
+            spawn_until_ready(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(dir.join("data")))?;
+        let current_exe =
+            std::env::current_exe().map_err(|error| error_with_context("failed to start the process", error))?;
+        let (engine, ports) =
+            spawn_until_ready(Command::new(current_exe).args(["engine", &bootstrap]).arg(dir.join("engine")))?;
         let ports: Vec<u16> = ports.split(' ').filter_map(|port| port.parse().ok()).collect();
         let [rest_port, postgres] = ports[..] else {
             return Err(message_error("expected the engine to print two ports"));
@@ -60,7 +66,7 @@ impl Node {
 
     /// Executes statements through the REST API.
     pub(crate) fn execute(&self, statements: &str) -> Result<String, Error> {
-        let lost = |error| failed("request to the engine failed", error);
+        let lost = |error| error_with_context("request to the engine failed", error);
         let mut stream = TcpStream::connect(("127.0.0.1", self.rest_port)).map_err(lost)?;
         let body = serde_json::json!({ "ksql": statements }).to_string();
         let head = "POST /ksql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nConnection: close";
@@ -71,10 +77,10 @@ impl Node {
     }
 
     /// Opens a Postgres connection and completes the handshake.
-    pub(crate) fn postgres(&self) -> Result<Postgres, Error> {
+    pub(crate) fn connect_postgres(&self) -> Result<Postgres, Error> {
         let stream = TcpStream::connect(("127.0.0.1", self.postgres))
-            .map_err(|error| failed("request to the engine failed", error))?;
-        stream.set_nodelay(true).map_err(|error| failed("request to the engine failed", error))?;
+            .map_err(|error| error_with_context("request to the engine failed", error))?;
+        stream.set_nodelay(true).map_err(|error| error_with_context("request to the engine failed", error))?;
         let mut postgres = Postgres(stream);
         let parameters = b"\x00\x03\x00\x00user\0bench\0\0";
         postgres.send(None, parameters)?;
@@ -86,7 +92,7 @@ impl Node {
     pub(crate) fn resource_usage(&self) -> Result<(f64, f64), Error> {
         let proc = |file: &str| {
             let path = format!("/proc/{}/{file}", self.engine.id());
-            std::fs::read_to_string(&path).map_err(|error| failed(&path, error))
+            std::fs::read_to_string(&path).map_err(|error| error_with_context(&path, error))
         };
         let (stat, status) = (proc("stat")?, proc("status")?);
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
@@ -97,7 +103,7 @@ impl Node {
     }
 
     /// Returns the engine's thread count.
-    pub(crate) fn threads(&self) -> usize {
+    pub(crate) fn engine_thread_count(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/task", self.engine.id())).map_or(0, Iterator::count)
     }
 }
@@ -119,12 +125,12 @@ impl Postgres {
     fn send(&mut self, kind: Option<u8>, body: &[u8]) -> Result<(), Error> {
         let length = u32::try_from(body.len() + 4).expect("the message length should fit in a u32").to_be_bytes();
         let message: Vec<u8> = kind.into_iter().chain(length).chain(body.iter().copied()).collect();
-        self.0.write_all(&message).map_err(|error| failed("request to the engine failed", error))
+        self.0.write_all(&message).map_err(|error| error_with_context("request to the engine failed", error))
     }
 
     /// Reads messages until `ReadyForQuery` and returns the number of rows received.
     fn read_response(&mut self) -> Result<usize, Error> {
-        let lost = |error| failed("request to the engine failed", error);
+        let lost = |error| error_with_context("request to the engine failed", error);
         let mut rows = 0;
         loop {
             let mut head = [0; 5];

@@ -3,7 +3,7 @@
 use auth::CredentialStore;
 use http_server::Stream;
 use network::TlsServer;
-use pgwire::{Connection, Handshake, HandshakeStep, Key};
+use pgwire::{CancelKey, Connection, Handshake, HandshakeStep};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +17,15 @@ pub(super) enum HandshakeOutcome {
     /// The client has authenticated, or does not have to.
     Session(Stream, Box<Connection>),
     /// The client connected to cancel the statement of the session with this key.
-    Cancel(Key),
+    Cancel(CancelKey),
     /// The client failed to authenticate, or disconnected.
     Closed,
 }
 
 /// Negotiates TLS and authenticates the client against `accounts`, if there are any.
-pub(super) async fn open(
+pub(super) async fn perform_handshake(
     mut stream: Stream,
-    key: Key,
+    key: CancelKey,
     accounts: Option<&dyn CredentialStore>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Result<HandshakeOutcome> {

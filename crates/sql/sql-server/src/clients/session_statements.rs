@@ -73,7 +73,7 @@ impl<'a> StatementWords<'a> {
     }
 
     /// Returns the value of `SET statement_timeout`, or `None` for another statement.
-    pub(super) fn timeout(&self) -> Option<String> {
+    pub(super) fn parse_set_timeout(&self) -> Option<String> {
         let at = self.words.iter().position(|word| word == "STATEMENT_TIMEOUT")?;
         let value: String = self.words[at + 1..].iter().map(String::as_str).filter(|word| *word != "TO").collect();
         Some(value.trim_matches('\'').to_lowercase())
@@ -91,7 +91,7 @@ impl<'a> StatementWords<'a> {
     }
 
     /// Parses `FETCH FORWARD 10 FROM c` into the cursor name and the row count.
-    pub(super) fn fetched(&self) -> Option<(String, usize)> {
+    pub(super) fn parse_fetch(&self) -> Option<(String, usize)> {
         if self.word_at(0) != "FETCH" {
             return None;
         }
@@ -186,8 +186,8 @@ mod tests {
         let declared =
             StatementWords::new("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;").parse_declare();
         assert_eq!(declared, Some(("Big".to_owned(), "SELECT * FROM rides")));
-        assert_eq!(StatementWords::new("FETCH FORWARD 100 FROM C").fetched(), Some(("c".to_owned(), 100)));
-        assert_eq!(StatementWords::new("fetch 5 in \"C\"").fetched(), Some(("C".to_owned(), 5)));
+        assert_eq!(StatementWords::new("FETCH FORWARD 100 FROM C").parse_fetch(), Some(("c".to_owned(), 100)));
+        assert_eq!(StatementWords::new("fetch 5 in \"C\"").parse_fetch(), Some(("C".to_owned(), 5)));
         assert_eq!(StatementWords::new("CLOSE c").parse_close(), Some(Some("c".to_owned())));
         let copied = StatementWords::new("COPY (SELECT ')' FROM (SELECT 1) a) TO STDOUT (FORMAT binary)").parse_copy();
         assert_eq!(copied, Some(("SELECT ')' FROM (SELECT 1) a", CopyFormat::Binary)));
@@ -198,8 +198,9 @@ mod tests {
 
     #[test]
     fn statement_timeout_is_parsed_with_postgres_units() {
-        let millis =
-            |text| super::parse_timeout(&StatementWords::new(text).timeout()?).map(|timeout| timeout.as_millis());
+        let millis = |text| {
+            super::parse_timeout(&StatementWords::new(text).parse_set_timeout()?).map(|timeout| timeout.as_millis())
+        };
         assert_eq!(millis("SET statement_timeout = '5s'"), Some(5_000));
         assert_eq!(millis("SET statement_timeout = 250"), Some(250));
         assert_eq!(millis("SET statement_timeout = '5min'"), Some(300_000));

@@ -3,7 +3,7 @@
 
 use super::{Client, StatementError};
 use crate::error::Error;
-use crate::feed::Sink;
+use crate::feed::RowSink;
 use pgwire::{Catalog, Column, Datum, PgType, Query, Relation, Scan};
 use sql_planner::{Source, StatementOutcome, TransientQuery, Type, Value};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ const ROWS_BYTES_MAX: usize = 512 * 1024 * 1024;
 const VALUE_BYTES: usize = 32;
 
 /// A result set.
-pub(super) struct Table {
+pub(super) struct ResultSet {
     pub(super) columns: Vec<Column>,
     pub(super) rows: Vec<Vec<Datum>>,
     /// The command tag that completes the response.
@@ -62,7 +62,7 @@ pub(super) fn to_datum(value: &Value, ty: &Type) -> Datum {
 }
 
 /// Collects the rows of a query.
-struct Rows<'a> {
+struct RowCollector<'a> {
     types: &'a [(String, Type)],
     /// The Postgres types to convert to. If `None`, the columns keep their own types.
     target_types: Option<Vec<PgType>>,
@@ -70,7 +70,7 @@ struct Rows<'a> {
     bytes: usize,
 }
 
-impl Sink for Rows<'_> {
+impl RowSink for RowCollector<'_> {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         let value = |(at, (value, (_, ty))): (usize, (&Value, &(String, Type)))| {
             let value = to_datum(value, ty);
@@ -94,7 +94,7 @@ impl Sink for Rows<'_> {
         Ok(())
     }
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.rows.len()
     }
 }
@@ -104,7 +104,7 @@ enum QueryExecution {
     /// The query runs in Thalweg's SQL engine and returns the given columns.
     Native(Arc<TransientQuery>, Vec<Column>),
     /// The query has no `FROM` clause and is already evaluated.
-    Row(Table),
+    Row(ResultSet),
     /// The query is evaluated in the Postgres dialect against the given catalog.
     Postgres(Query, Rc<Catalog>),
 }
@@ -146,7 +146,7 @@ impl Client {
             }
         };
         let relations = self.session.catalog.sources().map(relation).collect();
-        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::VERSION, env!("CARGO_PKG_VERSION"));
+        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::SERVER_VERSION, env!("CARGO_PKG_VERSION"));
         let catalog = Rc::new(Catalog::new(relations, "thalweg", &version));
         self.catalog = Some((declared, Rc::clone(&catalog)));
         catalog
@@ -182,7 +182,7 @@ impl Client {
             }
             (Ok(StatementOutcome::Row { columns, row }), _) => {
                 let row = row.iter().zip(&columns).map(|(value, (_, ty))| to_datum(value, ty)).collect();
-                Ok(QueryExecution::Row(Table { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
+                Ok(QueryExecution::Row(ResultSet { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
             }
             (_, Ok(query)) => Ok(QueryExecution::Postgres(query, catalog)),
             (Err(error), Err(err)) => Err(if err.code == "42P01" { err.into() } else { error.into() }),
@@ -191,7 +191,7 @@ impl Client {
     }
 
     /// Returns a query's result columns.
-    pub(super) async fn columns(&mut self, text: &str) -> Result<Vec<Column>, StatementError> {
+    pub(super) async fn result_columns(&mut self, text: &str) -> Result<Vec<Column>, StatementError> {
         Ok(match self.choose_execution(text).await? {
             QueryExecution::Native(_, columns) => columns,
             QueryExecution::Row(table) => table.columns,
@@ -212,15 +212,15 @@ impl Client {
     }
 
     /// Runs a query and returns its rows.
-    pub(super) async fn table(&mut self, text: &str) -> Result<Table, StatementError> {
+    pub(super) async fn run_query(&mut self, text: &str) -> Result<ResultSet, StatementError> {
         match self.choose_execution(text).await? {
             QueryExecution::Row(table) => Ok(table),
             QueryExecution::Native(transient, columns) => {
                 let target_types = Some(columns.iter().map(|column| column.ty).collect());
-                let mut rows = Rows { types: &transient.columns, target_types, rows: Vec::new(), bytes: 0 };
+                let mut rows = RowCollector { types: &transient.columns, target_types, rows: Vec::new(), bytes: 0 };
                 self.session.run_query(&transient, &mut rows).await?;
                 let rows = rows.rows;
-                Ok(Table { columns, rows, tag: "SELECT" })
+                Ok(ResultSet { columns, rows, tag: "SELECT" })
             }
             QueryExecution::Postgres(query, catalog) => {
                 let (mut scans, mut bytes) = (Vec::new(), 0);
@@ -229,7 +229,7 @@ impl Client {
                 }
                 let rows = query.run(&catalog, scans)?;
                 let columns = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
-                Ok(Table { columns, rows, tag: "SELECT" })
+                Ok(ResultSet { columns, rows, tag: "SELECT" })
             }
         }
     }
@@ -260,7 +260,7 @@ impl Client {
         let StatementOutcome::Transient(transient) = self.session.execute(&text).await? else {
             return Err(Error::other("internal error: SELECT did not return a result set").into());
         };
-        let mut rows = Rows { types: &transient.columns, target_types: None, rows: Vec::new(), bytes: *bytes };
+        let mut rows = RowCollector { types: &transient.columns, target_types: None, rows: Vec::new(), bytes: *bytes };
         self.session.run_query(&transient, &mut rows).await?;
         *bytes = rows.bytes;
         Ok(rows.rows)

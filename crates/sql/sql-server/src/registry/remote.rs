@@ -2,7 +2,7 @@
 //!
 //! Each request opens a new connection, since there is only about one request per schema.
 
-use super::Cache;
+use super::ParsedSchemaCache;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -29,13 +29,13 @@ pub struct RemoteRegistry {
     url: Uri,
     tls: Option<Arc<TlsClient>>,
     authorization: Option<String>,
-    cache: Mutex<Cache>,
+    cache: Mutex<ParsedSchemaCache>,
 }
 
 /// A registry response that describes a schema. Each endpoint fills in only some of the fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Version {
+struct SchemaResponse {
     id: Option<i32>,
     schema: Option<String>,
     schema_type: Option<String>,
@@ -107,7 +107,7 @@ impl RemoteRegistry {
             let path = format!("/subjects/{}/versions/{version}?deleted=true", percent_encode(subject));
             let too_many = || self.error_message(&path, format!("a schema has more than {MAX_REFERENCES} references"));
             *left = left.checked_sub(1).ok_or_else(too_many)?;
-            let Some(Version { schema: Some(text), references, .. }) = self.send_request(&path, None)? else {
+            let Some(SchemaResponse { schema: Some(text), references, .. }) = self.send_request(&path, None)? else {
                 return Err(self
                     .error_message(&path, "this version is referenced by a schema but does not exist")
                     .into());
@@ -119,7 +119,11 @@ impl RemoteRegistry {
     }
 
     /// Sends a GET to `path`, or a POST if a schema is given. Returns `None` for status 404.
-    fn send_request(&self, path: &str, posted: Option<&SchemaToRegister>) -> Result<Option<Version>, FormatError> {
+    fn send_request(
+        &self,
+        path: &str,
+        posted: Option<&SchemaToRegister>,
+    ) -> Result<Option<SchemaResponse>, FormatError> {
         let exchange = || -> Result<(StatusCode, Vec<u8>), BoxError> {
             let request = self.request(path, posted)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -162,7 +166,7 @@ impl RemoteRegistry {
     }
 }
 
-impl sql_planner::Schemas for RemoteRegistry {
+impl sql_planner::SchemaLookup for RemoteRegistry {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         self.cache.lock().get(id, || self.fetch(id))
     }
@@ -183,7 +187,7 @@ impl sql_planner::Schemas for RemoteRegistry {
 #[cfg(test)]
 mod tests {
     use super::RemoteRegistry;
-    use sql_planner::Schemas;
+    use sql_planner::SchemaLookup;
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 

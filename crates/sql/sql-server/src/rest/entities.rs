@@ -29,11 +29,11 @@ pub(super) async fn read_only_entity(
     statement: &str,
 ) -> Result<Json, Error> {
     let mut entity = match outcome {
-        StatementOutcome::Table { listing_kind, rows, .. } => table(session, &listing_kind, &rows).await?,
-        StatementOutcome::Topics => topics(session).await?,
+        StatementOutcome::Table { listing_kind, rows, .. } => listing_entity(session, &listing_kind, &rows).await?,
+        StatementOutcome::Topics => topics_entity(session).await?,
         StatementOutcome::Queries => {
             let queries = session.queries().await;
-            let queries: Vec<Json> = queries.iter().map(|(query, state)| listed(query, state)).collect();
+            let queries: Vec<Json> = queries.iter().map(|(query, state)| query_summary_json(query, state)).collect();
             json!({ "@type": "queries", "queries": queries })
         }
         StatementOutcome::ExplainQuery(id) => explain_entity(session, &id).await?,
@@ -47,7 +47,7 @@ pub(super) async fn read_only_entity(
     Ok(entity)
 }
 
-fn listed(query: &StoredQuery, state: &State) -> Json {
+fn query_summary_json(query: &StoredQuery, state: &State) -> Json {
     json!({
         "queryString": query.statement,
         "sinks": [query.into],
@@ -70,7 +70,7 @@ async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
     Ok(json!({ "@type": "queryDescription", "queryDescription": {
         "id": query.id,
         "statementText": query.statement,
-        "fields": session.catalog.source(&query.into).map(|source| fields(source)),
+        "fields": session.catalog.source(&query.into).map(|source| source_fields_json(source)),
         "sources": query.reads,
         "sinks": [query.into],
         "topology": query.state_layout(),
@@ -82,7 +82,7 @@ async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
     }}))
 }
 
-async fn topics(session: &Session) -> Result<Json, Error> {
+async fn topics_entity(session: &Session) -> Result<Json, Error> {
     let topics = Admin::new(session.client.clone()).list_topics().await?;
     let listed = topics.iter().filter(|topic| !topic.internal).map(|topic| {
         let replicas: Vec<usize> = topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
@@ -91,7 +91,7 @@ async fn topics(session: &Session) -> Result<Json, Error> {
     Ok(json!({ "@type": "kafka_topics", "topics": listed.collect::<Vec<Json>>() }))
 }
 
-async fn table(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String>]) -> Result<Json, Error> {
+async fn listing_entity(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String>]) -> Result<Json, Error> {
     let sources = |is_table: bool| {
         let sources = session.catalog.sources().filter(|source| source.is_table == is_table);
         sources.map(|source| source_info(source)).collect::<Vec<Json>>()
@@ -115,13 +115,13 @@ async fn table(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String
                 .catalog
                 .source(name)
                 .ok_or_else(|| Error::other(format!("stream or table {name} does not exist")))?;
-            described(session, source).await
+            source_description_json(session, source).await
         }
     })
 }
 
 fn source_info(source: &Source) -> Json {
-    let (key, value) = source.formats();
+    let (key, value) = source.format_names();
     json!({
         "type": if source.is_table { "TABLE" } else { "STREAM" },
         "name": source.name,
@@ -132,11 +132,11 @@ fn source_info(source: &Source) -> Json {
     })
 }
 
-async fn described(session: &Session, source: &Source) -> Json {
+async fn source_description_json(session: &Session, source: &Source) -> Json {
     let queries = session.queries().await;
     let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
         let those = queries.iter().filter(|(query, _)| is_one(query));
-        those.map(|(query, state)| listed(query, state)).collect::<Vec<Json>>()
+        those.map(|(query, state)| query_summary_json(query, state)).collect::<Vec<Json>>()
     };
     let mut description = source_info(source);
     let topic = session.client.refresh_topic(&source.topic, false).await.ok();
@@ -144,7 +144,7 @@ async fn described(session: &Session, source: &Source) -> Json {
     for (name, value) in [
         ("readQueries", json!(those(&|query| query.reads.contains(&source.name)))),
         ("writeQueries", json!(those(&|query| query.into == source.name))),
-        ("fields", json!(fields(source))),
+        ("fields", json!(source_fields_json(source))),
         ("partitions", json!(topic.map_or(0, |topic| topic.partitions.len()))),
         ("replication", json!(replicas)),
         ("statement", json!(source.declaration())),
@@ -155,21 +155,21 @@ async fn described(session: &Session, source: &Source) -> Json {
     json!({ "@type": "sourceDescription", "sourceDescription": description })
 }
 
-fn fields(source: &Source) -> Vec<Json> {
+fn source_fields_json(source: &Source) -> Vec<Json> {
     let field = |(name, ty, is_key): (&str, &Type, bool)| match is_key {
-        true => json!({ "name": name, "schema": schema(ty), "type": "KEY" }),
-        false => json!({ "name": name, "schema": schema(ty) }),
+        true => json!({ "name": name, "schema": type_schema_json(ty), "type": "KEY" }),
+        false => json!({ "name": name, "schema": type_schema_json(ty) }),
     };
     source.fields().map(field).collect()
 }
 
 /// Describes a type in ksqlDB's JSON format.
-fn schema(ty: &Type) -> Json {
+fn type_schema_json(ty: &Type) -> Json {
     let (name, fields, member) = match ty {
-        Type::Array(ty) => ("ARRAY", Json::Null, schema(ty)),
-        Type::Map(_, ty) => ("MAP", Json::Null, schema(ty)),
+        Type::Array(ty) => ("ARRAY", Json::Null, type_schema_json(ty)),
+        Type::Map(_, ty) => ("MAP", Json::Null, type_schema_json(ty)),
         Type::Struct(fields) => {
-            let fields = fields.iter().map(|(name, ty)| json!({ "name": name, "schema": schema(ty) }));
+            let fields = fields.iter().map(|(name, ty)| json!({ "name": name, "schema": type_schema_json(ty) }));
             ("STRUCT", fields.collect::<Vec<Json>>().into(), Json::Null)
         }
         Type::Decimal(precision, scale) => {

@@ -1,8 +1,8 @@
 //! Writes query results in the three formats that ksqlDB clients read.
 
-use super::{FAILED, JSON};
+use super::{ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE};
 use crate::error::Error;
-use crate::feed::Sink;
+use crate::feed::RowSink;
 use http_server::{Body, BodySender, Response};
 use serde_json::{Value as Json, json};
 use sql_planner::{Type, Value};
@@ -24,7 +24,7 @@ pub(super) enum RowOutputFormat {
 
 type QueryStartSender = oneshot::Sender<Result<(), Error>>;
 
-pub(super) struct Rows {
+pub(super) struct RowResponseWriter {
     output_format: RowOutputFormat,
     types: Vec<Type>,
     buffer: String,
@@ -34,14 +34,14 @@ pub(super) struct Rows {
     on_start: Option<QueryStartSender>,
 }
 
-impl Rows {
+impl RowResponseWriter {
     /// Creates a row writer and the HTTP response whose body the writer fills. The result header is already in the
     /// writer's buffer.
     pub(super) fn new(
         output_format: RowOutputFormat,
         columns: &[(String, Type)],
         id: Option<&str>,
-    ) -> (Rows, Response) {
+    ) -> (RowResponseWriter, Response) {
         let (names, types): (Vec<&str>, Vec<String>) =
             columns.iter().map(|(name, ty)| (name.as_str(), ty.to_string())).unzip();
         let schema: Vec<String> = names.iter().zip(&types).map(|(name, ty)| format!("`{name}` {ty}")).collect();
@@ -54,11 +54,21 @@ impl Rows {
             }
         };
         let (sender, body) = Body::streamed();
-        let content_type =
-            if output_format == RowOutputFormat::Lines { "application/vnd.ksqlapi.delimited.v1" } else { JSON };
+        let content_type = if output_format == RowOutputFormat::Lines {
+            "application/vnd.ksqlapi.delimited.v1"
+        } else {
+            JSON_CONTENT_TYPE
+        };
         let open = if output_format == RowOutputFormat::Lines { "" } else { "[" };
         let types = columns.iter().map(|(_, ty)| ty.clone()).collect();
-        let rows = Rows { output_format, types, buffer: format!("{open}{head}"), count: 0, sender, on_start: None };
+        let rows = RowResponseWriter {
+            output_format,
+            types,
+            buffer: format!("{open}{head}"),
+            count: 0,
+            sender,
+            on_start: None,
+        };
         (rows, Response { status: 200, content_type: Some(content_type.to_owned()), body })
     }
 
@@ -72,7 +82,7 @@ impl Rows {
         async move { to.closed().await }
     }
 
-    fn next(&mut self, text: &str) {
+    fn append_item(&mut self, text: &str) {
         self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { ",\n" });
         self.buffer.push_str(text);
     }
@@ -83,15 +93,15 @@ impl Rows {
             row.iter().zip(&self.types).map(|(value, ty)| sql_planner::to_readable_json(value, ty)).collect();
         let cells = cells.join(",");
         match self.output_format {
-            RowOutputFormat::Lines | RowOutputFormat::Array => self.next(&format!("[{cells}]")),
-            RowOutputFormat::ObjectArray => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+            RowOutputFormat::Lines | RowOutputFormat::Array => self.append_item(&format!("[{cells}]")),
+            RowOutputFormat::ObjectArray => self.append_item(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
         }
     }
 
     /// Ends the response, with an optional final message.
     pub(super) async fn end(&mut self, last: Option<Json>) -> Result<(), Error> {
         if let Some(last) = last {
-            self.next(&last.to_string());
+            self.append_item(&last.to_string());
         }
         self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { "]\n" });
         self.flush().await
@@ -107,8 +117,7 @@ impl Rows {
                     drop(on_start.send(Err(error)));
                     return Ok(());
                 }
-                let error_json =
-                    json!({ "@type": "generic_error", "error_code": FAILED, "message": error.to_string() });
+                let error_json = json!({ "@type": "generic_error", "error_code": ERROR_CODE_SERVER_ERROR, "message": error.to_string() });
                 Some(if self.output_format == RowOutputFormat::ObjectArray {
                     json!({ "errorMessage": error_json })
                 } else {
@@ -124,7 +133,7 @@ impl Rows {
     }
 }
 
-impl Sink for Rows {
+impl RowSink for RowResponseWriter {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         self.push_row(row);
         if self.buffer.len() > MAX_RESPONSE_BYTES {
@@ -142,7 +151,7 @@ impl Sink for Rows {
         if chunk.is_empty() { Ok(()) } else { self.sender.send(chunk.into()).await.map_err(|_| Error::Disconnected) }
     }
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.count
     }
 }

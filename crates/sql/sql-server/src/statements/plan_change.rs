@@ -1,14 +1,14 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
-use super::{CommandTopic, Failed};
+use super::{ChangeFailure, CommandTopic};
 use crate::error::Error;
 use crate::permissions::{Permissions, User};
 use crate::query_runner::query_not_found;
 use crate::registry::Registrar;
 use crate::session;
 use crate::shared::{CommandResult, EngineRequest};
-use crate::stored_state::{NewQueryIdentity, Record, StoredQuery, StoredState, diff_records};
-use crate::topics::Topics;
+use crate::stored_state::{CommandRecord, NewQueryIdentity, StoredQuery, StoredState, diff_records};
+use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome};
 use std::sync::Arc;
@@ -18,14 +18,14 @@ const USER_BYTES_MAX: usize = 4 << 20;
 
 /// The records that apply a change, and the response to send once they are written.
 pub(super) struct PlannedChange {
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<CommandRecord>,
     pub(super) result: CommandResult,
     /// A topic to delete after the records are written.
     pub(super) topic_to_delete: Option<String>,
 }
 
 impl PlannedChange {
-    fn new(records: Vec<Record>, sequence_number: i64, command: String, message: String) -> PlannedChange {
+    fn new(records: Vec<CommandRecord>, sequence_number: i64, command: String, message: String) -> PlannedChange {
         PlannedChange {
             records,
             result: CommandResult { command, message, query: None, sequence_number },
@@ -46,7 +46,7 @@ impl CommandTopic {
         stored: &StoredState,
         request: &EngineRequest,
         number: i64,
-    ) -> Result<PlannedChange, Failed> {
+    ) -> Result<PlannedChange, ChangeFailure> {
         let (client, permissions) = (self.log.client(), request.permissions.as_ref());
         let mut catalog = stored.catalog.with_session_settings(&request.session);
         let hidden = permissions.map(|permissions| permissions.restrict(&mut catalog)).unwrap_or_default();
@@ -55,7 +55,7 @@ impl CommandTopic {
             let before = catalog.clone();
             match catalog.execute(&statement) {
                 Ok(outcome) => break (before, outcome),
-                Err(error) => match &error.missing_source {
+                Err(error) => match &error.missing_source_name {
                     Some(name) if session::infer_stream(&mut catalog, client, permissions, name).await? => {}
                     _ => return Err(error.into()),
                 },
@@ -84,13 +84,13 @@ impl CommandTopic {
                 let text = format!("deleted topic {topic}");
                 plan_alter_or_drop(stored, &before, records, number, text, Some(topic.clone()))?
             }
-            _ => return Err(Failed::Permanent(Error::other("this statement changes nothing"))),
+            _ => return Err(ChangeFailure::Permanent(Error::other("this statement changes nothing"))),
         };
         permissions.map_or(Ok(()), |permissions| authorize(stored, permissions, &decision))?;
         decision.records.extend(ownership_records(stored, permissions, &decision.records));
         let next = stored.with_records(&decision.records)?;
         permissions.map_or(Ok(()), |permissions| check_quota(stored, &next, permissions))?;
-        let topics = Topics { client, registrar: Registrar::Cluster(client), permissions };
+        let topics = TopicPreparer { client, registrar: Registrar::Cluster(client), permissions };
         match &outcome {
             StatementOutcome::Declared(source) => topics.prepare_source_topic(source).await?,
             StatementOutcome::Persistent(query) => topics.prepare_result_topic(query).await?,
@@ -106,8 +106,8 @@ impl CommandTopic {
         catalog: &Catalog,
         (statement, author): (&str, Option<User>),
         (query, number): (&Arc<PersistentQuery>, i64),
-        mut records: Vec<Record>,
-    ) -> Result<PlannedChange, Failed> {
+        mut records: Vec<CommandRecord>,
+    ) -> Result<PlannedChange, ChangeFailure> {
         let into = &query.into;
         let id = format!("{}_{}_{number}", query.kind, into.name);
         let mut beginning = NewQueryIdentity { application: format!("sql-{}", sanitize_id(&id)), id, author };
@@ -116,14 +116,14 @@ impl CommandTopic {
         {
             let name = &into.name;
             if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
-                return Err(Failed::Permanent(Error::other(format!(
+                return Err(ChangeFailure::Permanent(Error::other(format!(
                     "the new query cannot reuse the state of {name}; DROP {name} first, or use another name"
                 ))));
             }
             beginning = NewQueryIdentity { id: old.id.clone(), application: old.application.clone(), ..beginning };
         }
         let new_query = StoredQuery::new(beginning, statement, query, catalog)?;
-        records.push(new_query.record());
+        records.push(new_query.to_record());
         let action = if creates_output(query) { "create" } else { "insert" };
         let command = format!("{}/{}/{action}", source_kind(into.is_table), into.name);
         let message = format!("{} is written to the topic {} by query {}", into.name, into.topic, new_query.id);
@@ -158,8 +158,12 @@ fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissi
 
 /// Returns the command topic records that store the owner of each new source or type, and delete the owner of each
 /// dropped one.
-fn ownership_records(stored: &StoredState, permissions: Option<&Permissions>, records: &[Record]) -> Vec<Record> {
-    let owner = |(key, value): &Record| match value {
+fn ownership_records(
+    stored: &StoredState,
+    permissions: Option<&Permissions>,
+    records: &[CommandRecord],
+) -> Vec<CommandRecord> {
+    let owner = |(key, value): &CommandRecord| match value {
         Some(_) if !stored.contains(key) => Some((format!("owner/{key}"), Some(permissions?.user.principal.clone()))),
         None if stored.owners.contains_key(key) => Some((format!("owner/{key}"), None)),
         _ => None,
@@ -188,15 +192,15 @@ fn plan_query_control(
     action: QueryControl,
     id: Option<&str>,
     number: i64,
-) -> Result<PlannedChange, Failed> {
+) -> Result<PlannedChange, ChangeFailure> {
     let is_match = |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
     let matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
     if let Some(id) = id.filter(|_| matching.is_empty()) {
-        return Err(Failed::Permanent(query_not_found(id)));
+        return Err(ChangeFailure::Permanent(query_not_found(id)));
     }
     let record = |query: &&Arc<StoredQuery>| match action {
         QueryControl::Terminate => (format!("query/{}", query.id), None),
-        QueryControl::Pause | QueryControl::Resume => query.with_paused(action == QueryControl::Pause).record(),
+        QueryControl::Pause | QueryControl::Resume => query.with_paused(action == QueryControl::Pause).to_record(),
     };
     let (name, past_tense) = match action {
         QueryControl::Terminate => ("terminate", "terminated"),
@@ -215,11 +219,11 @@ fn plan_query_control(
 fn plan_alter_or_drop(
     stored: &StoredState,
     before: &Catalog,
-    mut records: Vec<Record>,
+    mut records: Vec<CommandRecord>,
     number: i64,
     text: String,
     topic_to_delete: Option<String>,
-) -> Result<PlannedChange, Failed> {
+) -> Result<PlannedChange, ChangeFailure> {
     let mut command = "catalog/-/change".to_owned();
     let changed = records.first().and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
     if let Some(((object_type, name), exists)) = changed {
@@ -239,7 +243,7 @@ fn plan_alter_or_drop(
         let users: Vec<&str> = stored.queries.values().filter(uses).map(|query| query.id.as_str()).collect();
         if !users.is_empty() {
             let users = users.join(", ");
-            return Err(Failed::Permanent(Error::other(format!(
+            return Err(ChangeFailure::Permanent(Error::other(format!(
                 "{name} is used by {users}; TERMINATE those queries first"
             ))));
         }

@@ -1,4 +1,4 @@
-use super::{Commit, Committer, LAG_MS_MAX};
+use super::{Committer, GroupCommitMember, LAG_MS_MAX};
 use parking_lot::Mutex;
 use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use test_util::ManualClock;
 use types::{Clock, Monotonic, Offset};
 
 #[derive(Default)]
-struct Member {
+struct TestMember {
     events: Mutex<Vec<&'static str>>,
 }
 
-impl Commit for Member {
+impl GroupCommitMember for TestMember {
     fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         self.events.lock().push("ticket");
         Ok(Some(PendingLogSync {
@@ -26,7 +26,7 @@ impl Commit for Member {
     fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {
         self.events.lock().push("synced");
     }
-    fn failed(&self, _: &Committer, _: &DiskError) {
+    fn on_disk_failure(&self, _: &Committer, _: &DiskError) {
         self.events.lock().push("failed");
     }
     fn on_timer(self: Arc<Self>, _: Monotonic) {
@@ -40,8 +40,8 @@ fn disk_error() -> DiskError {
 
 #[test]
 fn queued_members_are_committed_before_close() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
-    committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
     committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
@@ -49,11 +49,11 @@ fn queued_members_are_committed_before_close() {
 
 #[test]
 fn has_waiters_is_true_only_while_a_request_waits_for_the_next_commit() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
-    committer.enqueue_background(Arc::clone(&member) as Arc<dyn Commit>);
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    committer.enqueue_background(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     assert!(!committer.has_waiters());
     let round = committer.start_commit().expect("the round should start immediately");
-    committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+    committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.enqueue_background(member);
     committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
     assert!(committer.has_waiters());
@@ -62,15 +62,15 @@ fn has_waiters_is_true_only_while_a_request_waits_for_the_next_commit() {
 
 #[test]
 fn failed_sync_is_never_retried() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
     let syncs = Mutex::new(0);
-    committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+    committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
     let fail_once = |_: &[PendingLogSync]| {
         *syncs.lock() += 1;
         // Fail only the first sync. This imitates the kernel, which reports success when a failed sync is retried.
         if *syncs.lock() == 1 {
-            committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+            committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
             Err(disk_error())
         } else {
             Ok(())
@@ -84,8 +84,8 @@ fn failed_sync_is_never_retried() {
 
 #[test]
 fn commit_round_fails_if_log_dir_fails_during_the_round() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
-    committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     let mut round = committer.start_commit().expect("a member should be queued");
     committer.report_failure(&disk_error());
     round.sync(&|_| Ok(()));
@@ -96,13 +96,13 @@ fn commit_round_fails_if_log_dir_fails_during_the_round() {
 
 #[test]
 fn failed_write_stops_all_commits_in_log_dir() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
     committer.report_failure(&disk_error());
     committer.close();
     let report_count = Mutex::new(0);
     let lost = |_: &DiskError| {
         *report_count.lock() += 1;
-        committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+        committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     };
     committer.run(&|_| panic!("a failed log dir was synced"), &lost);
     assert_eq!((*report_count.lock(), member.events.lock().clone()), (1, vec!["failed"]));
@@ -112,17 +112,17 @@ fn failed_write_stops_all_commits_in_log_dir() {
 fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
-    let (idle, urgent) = (Arc::new(Member::default()), Arc::new(Member::default()));
+    let (idle, urgent) = (Arc::new(TestMember::default()), Arc::new(TestMember::default()));
     let round = || {
         let mut round = committer.start_commit()?;
         round.sync(&|_| Ok(()));
         committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
         Some(())
     };
-    committer.enqueue_deferred(Arc::clone(&idle) as Arc<dyn Commit>);
+    committer.enqueue_deferred(Arc::clone(&idle) as Arc<dyn GroupCommitMember>);
     assert_eq!(round(), None);
     clock.advance(LAG_MS_MAX.unsigned_abs() - 1);
-    committer.enqueue(Arc::clone(&urgent) as Arc<dyn Commit>);
+    committer.enqueue(Arc::clone(&urgent) as Arc<dyn GroupCommitMember>);
     assert_eq!(round(), Some(()));
     assert_eq!(
         (urgent.events.lock().len(), idle.events.lock().len()),
@@ -138,12 +138,12 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
 
 #[test]
 fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
-    committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn Commit>);
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
     committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
-    committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn Commit>);
+    committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.report_failure(&disk_error());
     committer.run(&|_| panic!("a failed log dir was synced"), &|_| {});
     assert_eq!(*member.events.lock(), ["ticket", "synced", "failed"]);
@@ -152,7 +152,7 @@ fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
 #[test]
 fn new_timer_replaces_previous_timer_of_same_member() {
     let clock = Arc::new(ManualClock::default());
-    let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(Member::default()));
+    let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(TestMember::default()));
     let remind = |millis| committer.set_timer(clock.monotonic().plus_millis(millis), Arc::clone(&member) as _);
     remind(1);
     remind(2);
@@ -172,14 +172,14 @@ fn inline_commit_requires_idle_committer_and_fast_previous_round() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let commits_inline = || {
-        let member = Arc::new(Member::default());
-        committer.commit_inline(vec![Arc::clone(&member) as Arc<dyn Commit>], &|_| Ok(()), &|_| {
+        let member = Arc::new(TestMember::default());
+        committer.commit_inline(vec![Arc::clone(&member) as Arc<dyn GroupCommitMember>], &|_| Ok(()), &|_| {
             panic!("unexpected disk failure")
         });
         *member.events.lock() == ["ticket", "synced"]
     };
     assert!(commits_inline());
-    committer.enqueue(Arc::new(Member::default()));
+    committer.enqueue(Arc::new(TestMember::default()));
     let round = committer.start_commit().expect("a member should be queued");
     assert!(
         !commits_inline() && committer.start_commit().is_none(),

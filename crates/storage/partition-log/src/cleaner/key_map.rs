@@ -63,7 +63,7 @@ pub(super) struct LatestOffsetBitmap {
 
 impl LatestOffsetBitmap {
     /// Returns whether the record at `offset` is the latest of its key, or `None` outside the bitmap's range.
-    pub(super) fn has(&self, offset: Offset) -> Option<bool> {
+    pub(super) fn is_latest(&self, offset: Offset) -> Option<bool> {
         let distance = usize::try_from(offset.0 - self.base_offset.0).ok()?;
         self.bits.get(distance / 64).map(|word| word >> (distance % 64) & 1 == 1)
     }
@@ -91,11 +91,11 @@ impl KeyMap {
 
     /// Inserts the buffered keys. Returns false if they did not all fit.
     pub(super) fn insert_pending(&mut self) -> bool {
-        prefetch(&self.slots, self.pending.iter());
+        prefetch_slots(&self.slots, self.pending.iter());
         let mut pending = std::mem::take(&mut self.pending);
         let has_capacity = pending.drain(..).all(|slot| {
             let has_capacity = self.try_reserve_slot();
-            self.keys += usize::from(has_capacity && insert(&mut self.slots, slot));
+            self.keys += usize::from(has_capacity && insert_slot(&mut self.slots, slot));
             has_capacity
         });
         self.pending = pending;
@@ -110,8 +110,9 @@ impl KeyMap {
     /// Returns, for each record in `lookups`, true unless the map has a later offset for the record's key.
     pub(super) fn are_latest<'a>(&'a self, lookups: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
         lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
-            prefetch(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
-            some.iter().map(|KeyLookup(slot, offset)| self.find(*slot).is_none_or(|newest| *offset >= newest))
+            prefetch_slots(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
+            some.iter()
+                .map(|KeyLookup(slot, offset)| self.find_latest_offset(*slot).is_none_or(|newest| *offset >= newest))
         })
     }
 
@@ -134,7 +135,7 @@ impl KeyMap {
     }
 
     /// Returns the latest offset of a key, or `None` if the key is not in the map.
-    fn find(&self, target: Slot) -> Option<Offset> {
+    fn find_latest_offset(&self, target: Slot) -> Option<Offset> {
         let (len, mut at, mut distance) = (self.slots.len(), ideal_index(target, self.slots.len()), 0);
         loop {
             let found = self.slots[at];
@@ -144,7 +145,7 @@ impl KeyMap {
             if found.has_same_hash(target) {
                 return Some(Offset(self.base_offset.0 + (found.low & OFFSET_MASK) as i64 - 1));
             }
-            (at, distance) = (next(at, len), distance + 1);
+            (at, distance) = (next_probe_index(at, len), distance + 1);
         }
     }
 
@@ -162,7 +163,7 @@ impl KeyMap {
         let len = (self.slots.len() * 2).min(self.max_slots);
         let old = std::mem::replace(&mut self.slots, vec![Slot::default(); len]);
         for slot in old.into_iter().filter(|slot| !slot.is_free()) {
-            insert(&mut self.slots, slot);
+            insert_slot(&mut self.slots, slot);
         }
         (self.keys + 1) * 17 <= len * 16
     }
@@ -175,14 +176,14 @@ impl KeyMap {
     }
 
     #[cfg(test)]
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.slots.len() * SLOT_BYTES
     }
 }
 
 /// Loads the slot where each key's probe starts into the CPU cache, so that the following lookups hit the cache. The
 /// loads are independent of each other, so together they take little longer than one cache miss.
-fn prefetch<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
+fn prefetch_slots<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
     let read = target.fold(0, |read, slot| read ^ slots[ideal_index(*slot, slots.len())].low);
     std::hint::black_box(read);
 }
@@ -192,7 +193,7 @@ fn ideal_index(slot: Slot, len: usize) -> usize {
     ((u128::from(slot.high) * len as u128) >> 64) as usize
 }
 
-fn next(at: usize, len: usize) -> usize {
+fn next_probe_index(at: usize, len: usize) -> usize {
     if at + 1 == len { 0 } else { at + 1 }
 }
 
@@ -204,7 +205,7 @@ fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
 
 /// Inserts a slot, or keeps the later offset if the key exists. Returns true if the key is new. Uses Robin Hood
 /// hashing, so that probes stay short in a nearly full table.
-fn insert(slots: &mut [Slot], mut slot: Slot) -> bool {
+fn insert_slot(slots: &mut [Slot], mut slot: Slot) -> bool {
     let len = slots.len();
     let (mut at, mut distance, mut is_moved) = (ideal_index(slot, len), 0, false);
     loop {
@@ -222,13 +223,13 @@ fn insert(slots: &mut [Slot], mut slot: Slot) -> bool {
             std::mem::swap(found, &mut slot);
             (distance, is_moved) = (its, true);
         }
-        (at, distance) = (next(at, len), distance + 1);
+        (at, distance) = (next_probe_index(at, len), distance + 1);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyMap, Slot, insert};
+    use super::{KeyMap, Slot, insert_slot};
     use std::collections::BTreeMap;
     use types::{Offset, SeededRng};
 
@@ -237,7 +238,7 @@ mod tests {
     }
 
     fn get(map: &KeyMap, key: &[u8]) -> Option<Offset> {
-        map.find(map.slot_for(key, 0))
+        map.find_latest_offset(map.slot_for(key, 0))
     }
 
     #[test]
@@ -252,9 +253,9 @@ mod tests {
         let newest = map.latest_offsets_before(end).expect("the bitmap should fit in the memory limit");
         let lookups: Vec<_> = keys.iter().zip(first.0..).map(|(key, at)| map.prepare_lookup(key, Offset(at))).collect();
         for (is_newest, at) in map.are_latest(&lookups).zip(first.0..) {
-            assert_eq!(newest.has(Offset(at)), Some(is_newest), "offset {at}");
+            assert_eq!(newest.is_latest(Offset(at)), Some(is_newest), "offset {at}");
         }
-        assert_eq!((newest.has(Offset(999)), newest.has(Offset(end.0 + 64))), (None, None));
+        assert_eq!((newest.is_latest(Offset(999)), newest.is_latest(Offset(end.0 + 64))), (None, None));
         // If the bitmap does not fit, callers fall back to the map.
         assert!(map.latest_offsets_before(Offset(1 << 39)).is_none());
     }
@@ -282,7 +283,11 @@ mod tests {
     fn full_map_uses_at_most_17_bytes_per_key() {
         let mut map = KeyMap::new(Offset(0), 1 << 20, (1, 2));
         let keys = (0..).take_while(|key: &i64| put(&mut map, &key.to_be_bytes(), Offset(*key))).count();
-        assert!(map.bytes() <= 1 << 20 && keys * 17 >= (1 << 20) - 17 * 17, "{keys} keys in {} bytes", map.bytes());
+        assert!(
+            map.size_bytes() <= 1 << 20 && keys * 17 >= (1 << 20) - 17 * 17,
+            "{keys} keys in {} bytes",
+            map.size_bytes()
+        );
         assert!(!put(&mut map, b"one more", Offset(1)));
         assert!(!put(&mut KeyMap::new(Offset(0), 1 << 20, (1, 2)), b"far away", Offset(1 << 41)));
     }
@@ -294,9 +299,9 @@ mod tests {
         let mut slots = vec![Slot::default(); 64];
         let slot = |high: u64, check: u64, offset: u64| Slot { high, low: check << 40 | offset };
         let all: Vec<Slot> = (0..60).map(|n| slot(u64::MAX - n % 3, n / 3, n + 1)).collect();
-        assert!(all.iter().all(|one| insert(&mut slots, *one)), "each key should be new");
+        assert!(all.iter().all(|one| insert_slot(&mut slots, *one)), "each key should be new");
         assert!(
-            all.iter().all(|one| !insert(&mut slots, Slot { low: one.low + 100, ..*one })),
+            all.iter().all(|one| !insert_slot(&mut slots, Slot { low: one.low + 100, ..*one })),
             "each key should already be present"
         );
         for one in all {

@@ -14,10 +14,10 @@ use types::{Offset, Timestamp};
 
 /// Size of the write buffer in bytes. The disk writes each buffer as one operation, so a producer's sync may have to
 /// wait for one buffer. A 1 MiB buffer doubled the p99 sync latency.
-const BUFFER: usize = 128 << 10;
+const WRITE_BUFFER_BYTES: usize = 128 << 10;
 
 /// File suffixes of a segment, with the log file first.
-pub(crate) const SUFFIXES: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
+pub(crate) const SEGMENT_FILE_SUFFIXES: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
 
 /// A segment that is being written.
 pub(super) struct NewSegment<'a> {
@@ -43,7 +43,7 @@ impl<'a> NewSegment<'a> {
         index_interval: u64,
         throttle: &'a dyn CompactionThrottle,
     ) -> Result<NewSegment<'a>, DiskError> {
-        let path = path(dir, base, "log");
+        let path = cleaned_file_path(dir, base, "log");
         throttle.before_disk_io();
         let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
         Ok(NewSegment {
@@ -51,7 +51,7 @@ impl<'a> NewSegment<'a> {
             dir: dir.clone(),
             base,
             file,
-            buffer: Vec::with_capacity(BUFFER),
+            buffer: Vec::with_capacity(WRITE_BUFFER_BYTES),
             written_bytes: 0,
             offsets: Vec::new(),
             time_index: Vec::new(),
@@ -63,14 +63,14 @@ impl<'a> NewSegment<'a> {
     }
 
     /// Adds a batch to the segment. `put` must append either exactly one batch or nothing to the write buffer.
-    pub(super) fn add(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
+    pub(super) fn add_batch(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
         let from = self.buffer.len();
         put(&mut self.buffer);
         let Some(header) = self.buffer.get(from..).and_then(|batch| BatchHeader::parse(batch).ok()) else {
             return Ok(());
         };
         self.update_indexes(&header, self.written_bytes + from as u64);
-        if self.buffer.len() >= BUFFER { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     /// Updates the indexes as an append does, adding an entry once more than the index interval has been written.
@@ -91,7 +91,8 @@ impl<'a> NewSegment<'a> {
     fn append_time_entry(&mut self) {
         let (timestamp, offset) = self.max_timestamp;
         let relative_offset = self.relative_offset(offset);
-        let last = TimeEntry::parse_all(self.time_index.rchunks(TimeEntry::BYTES).next().unwrap_or_default()).pop();
+        let last =
+            TimeEntry::parse_all(self.time_index.rchunks(TimeEntry::SIZE_BYTES).next().unwrap_or_default()).pop();
         if timestamp.0 >= 0 && last.is_none_or(|last| last.timestamp < timestamp) {
             TimeEntry { timestamp, relative_offset }.encode(&mut self.time_index);
         }
@@ -106,7 +107,7 @@ impl<'a> NewSegment<'a> {
     }
 
     fn flush(&mut self) -> Result<(), DiskError> {
-        let path = || path(&self.dir, self.base, "log");
+        let path = || cleaned_file_path(&self.dir, self.base, "log");
         self.throttle.before_disk_io();
         self.file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::with_context("write", path))?;
         self.written_bytes += self.buffer.len() as u64;
@@ -120,7 +121,7 @@ impl<'a> NewSegment<'a> {
         self.flush()?;
         self.append_time_entry();
         self.throttle.before_disk_io();
-        let log = path(&self.dir, self.base, "log");
+        let log = cleaned_file_path(&self.dir, self.base, "log");
         self.file.sync_data().map_err(DiskError::context("sync", &log))?;
         // Evict the new segment from the page cache so that it does not displace recent records; only consumers that
         // start from the beginning will read it. Do this only after the sync, because evicting earlier would start a
@@ -128,7 +129,7 @@ impl<'a> NewSegment<'a> {
         self.file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
         let files = [("index", &self.offsets), ("timeindex", &self.time_index), ("txnindex", &self.aborted)];
         for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {
-            let path = path(&self.dir, self.base, suffix);
+            let path = cleaned_file_path(&self.dir, self.base, suffix);
             let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
             file.write_all_at(&[bytes], 0).map_err(DiskError::context("write", &path))?;
             file.sync_data().map_err(DiskError::context("sync", &path))?;
@@ -138,13 +139,13 @@ impl<'a> NewSegment<'a> {
 }
 
 /// Removes the files of an abandoned segment.
-pub(super) fn remove(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) {
-    for suffix in SUFFIXES {
+pub(super) fn remove_cleaned_files(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) {
+    for suffix in SEGMENT_FILE_SUFFIXES {
         // Some files may not exist yet. Any leftovers are removed on the next start.
-        let _ = disk.remove_file(&path(dir, base, suffix));
+        let _ = disk.remove_file(&cleaned_file_path(dir, base, suffix));
     }
 }
 
-fn path(dir: &PartitionDirPath, base: Offset, suffix: &str) -> PathBuf {
-    dir.file(base, &format!("{suffix}{CLEANED_SUFFIX}"))
+fn cleaned_file_path(dir: &PartitionDirPath, base: Offset, suffix: &str) -> PathBuf {
+    dir.segment_file_path(base, &format!("{suffix}{CLEANED_SUFFIX}"))
 }

@@ -22,7 +22,7 @@ impl CleanerTxnState {
         CleanerTxnState { upcoming_aborts: aborted.into(), ..CleanerTxnState::default() }
     }
 
-    fn advance(&mut self, to: Offset) {
+    fn advance_to(&mut self, to: Offset) {
         while let Some(entry) = self.upcoming_aborts.pop_front_if(|entry| entry.first_offset <= to) {
             self.aborted.entry(entry.producer_id).or_insert((entry, false));
         }
@@ -33,7 +33,7 @@ impl CleanerTxnState {
         if !header.is_transactional() {
             return false;
         }
-        self.advance(header.last_offset());
+        self.advance_to(header.last_offset());
         if let Some((_, has_batches)) = self.aborted.get_mut(&header.producer_id) {
             *has_batches = true;
             return true;
@@ -47,7 +47,7 @@ impl CleanerTxnState {
     /// - Whether the marker is obsolete, because no batch of its transaction remains.
     /// - The aborted transaction index entry to retain, if the transaction was aborted and some of its batches remain.
     pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> (bool, Option<TxnEntry>) {
-        self.advance(header.last_offset());
+        self.advance_to(header.last_offset());
         if commits {
             return (!self.committed.remove(&header.producer_id), None);
         }

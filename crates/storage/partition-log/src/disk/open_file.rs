@@ -23,7 +23,7 @@ pub struct OpenFile {
 struct FileState {
     file: Option<Arc<dyn DiskFile>>,
     /// Number of live [`SegmentReader`]s.
-    readers: usize,
+    reader_count: usize,
     /// Whether [`OpenFile::close`] was called while readers remained. If so, the file is closed when the last reader is
     /// dropped.
     is_closing: bool,
@@ -33,26 +33,26 @@ impl OpenFile {
     /// Wraps an open file for sharing.
     #[must_use]
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
-        let slot = FileState { file: Some(file), readers: 0, is_closing: false };
+        let slot = FileState { file: Some(file), reader_count: 0, is_closing: false };
         Arc::new(OpenFile { state: Mutex::new(slot), was_accessed: AtomicBool::new(true) })
     }
 
     /// Returns the file if it is open. Hold the returned handle for only one system call, because it keeps the
     /// descriptor open even after [`OpenFile::close`] or [`OpenFile::force_close`].
     #[must_use]
-    pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
+    pub fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
         if !self.was_accessed.load(Ordering::Relaxed) {
             self.was_accessed.store(true, Ordering::Relaxed);
         }
-        self.state().file.clone()
+        self.lock_state().file.clone()
     }
 
     /// Returns a new reader, or `None` if the file is closed.
     #[must_use]
-    pub fn read(self: &Arc<Self>) -> Option<SegmentReader> {
-        let mut slot = self.state();
+    pub fn new_reader(self: &Arc<Self>) -> Option<SegmentReader> {
+        let mut slot = self.lock_state();
         slot.file.as_ref()?;
-        slot.readers += 1;
+        slot.reader_count += 1;
         drop(slot);
         self.was_accessed.store(true, Ordering::Relaxed);
         Some(SegmentReader { file: Arc::clone(self) })
@@ -60,9 +60,9 @@ impl OpenFile {
 
     /// Closes the file now, or when its last reader is dropped.
     pub fn close(&self) {
-        let mut slot = self.state();
+        let mut slot = self.lock_state();
         slot.is_closing = true;
-        let closed = if slot.readers == 0 { slot.file.take() } else { None };
+        let closed = if slot.reader_count == 0 { slot.file.take() } else { None };
         drop(slot);
         drop(closed);
     }
@@ -70,20 +70,20 @@ impl OpenFile {
     /// Closes the file immediately, because it is about to be removed from disk. Existing readers get errors from now
     /// on.
     pub fn force_close(&self) {
-        let closed = self.state().file.take();
+        let closed = self.lock_state().file.take();
         drop(closed);
     }
 
     /// Returns whether the file is open and has readers.
     #[must_use]
     pub fn is_read(&self) -> bool {
-        let slot = self.state();
-        slot.readers > 0 && slot.file.is_some()
+        let slot = self.lock_state();
+        slot.reader_count > 0 && slot.file.is_some()
     }
 
     /// Returns whether the file is closed.
     pub(crate) fn is_closed(&self) -> bool {
-        self.state().file.is_none()
+        self.lock_state().file.is_none()
     }
 
     /// Returns whether the file was accessed since the previous call.
@@ -92,7 +92,7 @@ impl OpenFile {
     }
 
     /// Locks the file's state. Mutex poisoning is ignored, because the state is always consistent.
-    fn state(&self) -> MutexGuard<'_, FileState> {
+    fn lock_state(&self) -> MutexGuard<'_, FileState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -113,8 +113,8 @@ impl SegmentReader {
 
     /// Returns the file for one system call, or `None` if the segment was removed.
     #[must_use]
-    pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
-        self.file.get()
+    pub fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
+        self.file.file_if_open()
     }
 
     /// Reads into `buf` at `position`. Returns fewer bytes than requested only at the end of the file.
@@ -124,22 +124,22 @@ impl SegmentReader {
     /// Returns any I/O error, or `NotFound` if the segment was removed.
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let removed = || io::Error::new(io::ErrorKind::NotFound, "the segment was deleted while it was being read");
-        self.get().ok_or_else(removed)?.read_at(buf, position)
+        self.file_if_open().ok_or_else(removed)?.read_at(buf, position)
     }
 }
 
 impl Clone for SegmentReader {
     fn clone(&self) -> Self {
-        self.file.state().readers += 1;
+        self.file.lock_state().reader_count += 1;
         SegmentReader { file: Arc::clone(&self.file) }
     }
 }
 
 impl Drop for SegmentReader {
     fn drop(&mut self) {
-        let mut slot = self.file.state();
-        slot.readers -= 1;
-        let closed = if slot.readers == 0 && slot.is_closing { slot.file.take() } else { None };
+        let mut slot = self.file.lock_state();
+        slot.reader_count -= 1;
+        let closed = if slot.reader_count == 0 && slot.is_closing { slot.file.take() } else { None };
         drop(slot);
         drop(closed);
     }
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn close_is_deferred_until_last_reader_is_dropped() {
         let (file, descriptor) = shared_file();
-        let reader = file.read().unwrap();
+        let reader = file.new_reader().unwrap();
         let another = reader.clone();
         file.close();
         drop(reader);
@@ -174,13 +174,13 @@ mod tests {
         assert!(file.is_read() && descriptor.upgrade().is_some());
         drop(another);
         assert!(file.is_closed() && descriptor.upgrade().is_none());
-        assert!(file.read().is_none());
+        assert!(file.new_reader().is_none());
     }
 
     #[test]
     fn force_closed_file_is_closed_despite_readers() {
         let (file, descriptor) = shared_file();
-        let reader = file.read().unwrap();
+        let reader = file.new_reader().unwrap();
         file.force_close();
         assert!(descriptor.upgrade().is_none());
         assert_eq!(reader.read_at(&mut [0; 4], 0).unwrap_err().kind(), std::io::ErrorKind::NotFound);

@@ -4,7 +4,7 @@ mod cachestat;
 mod removal;
 mod write_back;
 
-use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, io_slices};
+use super::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, io_slices};
 use rustix::fs::Advice;
 use rustix::io::ReadWriteFlags;
 use rustix::process::{Resource, Rlimit};
@@ -29,7 +29,7 @@ const MAX_FOLIO_BYTES: u64 = 2 << 20;
 /// Distance in bytes between the positions that are probed to check whether a range is cached, when `cachestat` is
 /// unavailable. This spacing is fine enough because the kernel reads ahead and evicts in larger units. One probe takes
 /// 0.2 to 0.5 µs.
-const PROBE_BYTES: usize = 32 * 1024;
+const CACHE_PROBE_STRIDE_BYTES: usize = 32 * 1024;
 
 /// Maximum number of open segments, regardless of the descriptor limit. Each costs the kernel a few hundred bytes.
 const SEGMENTS_OPEN_MAX: u64 = 16_384;
@@ -106,7 +106,7 @@ impl DiskFile for RealFile {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
         let mut done = 0;
         while done < total {
-            let (iovecs, count) = io_slices(bufs, done, slice_len(position + done as u64, total - done));
+            let (iovecs, count) = io_slices(bufs, done, next_write_len(position + done as u64, total - done));
             match rustix::io::pwritev(&self.0, &iovecs[..count], position + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
@@ -139,7 +139,10 @@ impl DiskFile for RealFile {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
             Some(cached) => cached && self.is_cached_at(end - 1),
-            None => (position..end).step_by(PROBE_BYTES).chain([end.saturating_sub(1)]).all(|at| self.is_cached_at(at)),
+            None => (position..end)
+                .step_by(CACHE_PROBE_STRIDE_BYTES)
+                .chain([end.saturating_sub(1)])
+                .all(|at| self.is_cached_at(at)),
         }
     }
 
@@ -159,11 +162,11 @@ impl DiskFile for RealFile {
     }
 
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.0, position, len, write_back::WRITE_AND_WAIT)
+        write_back::write_back(&self.0, position, len, write_back::WRITE_AND_WAIT_FLAGS)
     }
 
     fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.0, position, len, write_back::WRITE)
+        write_back::write_back(&self.0, position, len, write_back::START_WRITE_FLAGS)
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
@@ -183,7 +186,7 @@ impl DiskFile for RealFile {
 /// Returns how many of the `left` remaining bytes to write at `position` in one system call. Each write ends at a file
 /// position that is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. If the first
 /// or last piece would be short, it is merged with its neighbor.
-fn slice_len(position: u64, left: usize) -> usize {
+fn next_write_len(position: u64, left: usize) -> usize {
     let into = usize::try_from(position % WRITE_SLICE_BYTES as u64)
         .expect("the remainder should be less than WRITE_SLICE_BYTES");
     let len = (into + WRITE_SLICE_BYTES / 2).next_multiple_of(WRITE_SLICE_BYTES) - into;
@@ -227,14 +230,14 @@ impl Disk for RealDisk {
         std::fs::create_dir_all(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
             let Ok(name) = entry.file_name().into_string() else { continue };
             match entry.metadata() {
-                Ok(meta) => entries.push(Entry { name, is_dir: meta.is_dir(), len: meta.len() }),
+                Ok(meta) => entries.push(DirEntry { name, is_dir: meta.is_dir(), len: meta.len() }),
                 // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -244,7 +247,7 @@ impl Disk for RealDisk {
         Ok(entries)
     }
 
-    fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
@@ -265,7 +268,7 @@ impl Disk for RealDisk {
         Ok(std::fs::metadata(path)?.len())
     }
 
-    fn modified(&self, path: &Path) -> io::Result<Timestamp> {
+    fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         let modified = std::fs::metadata(path)?.modified()?;
         let since = modified.duration_since(SystemTime::UNIX_EPOCH).map_err(io::Error::other)?;
         Ok(Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))

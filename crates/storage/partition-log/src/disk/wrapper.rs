@@ -5,7 +5,7 @@
 //! cannot bypass its overrides. For example, opening a segment, reading a whole file and replacing a file all use the
 //! wrapper's `open`.
 
-use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, SegmentReader, new_segment_reader};
+use super::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, SegmentReader, new_segment_reader};
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -30,20 +30,20 @@ pub trait DiskWrapper: Send + Sync + Debug {
         self.target().create_dir(path)
     }
     /// Delegates to the target by default.
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
-        self.target().list(path)
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.target().list_entries(path)
     }
     /// Delegates to the wrapped disk by default. Overriding this wrapper's `list` does not affect this method.
-    fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        self.target().names(path)
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+        self.target().list_names(path)
     }
     /// Delegates to the wrapped disk by default. Overriding this wrapper's `open` does not affect this method.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.target().file_len(path)
     }
     /// Delegates to the target by default.
-    fn modified(&self, path: &Path) -> io::Result<Timestamp> {
-        self.target().modified(path)
+    fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
+        self.target().modified_time(path)
     }
     /// Delegates to the target by default.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -89,17 +89,17 @@ impl<T: DiskWrapper> Disk for T {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::create_dir(self, path)
     }
-    fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
-        DiskWrapper::list(self, path)
+    fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        DiskWrapper::list_entries(self, path)
     }
-    fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        DiskWrapper::names(self, path)
+    fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
+        DiskWrapper::list_names(self, path)
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         DiskWrapper::file_len(self, path)
     }
-    fn modified(&self, path: &Path) -> io::Result<Timestamp> {
-        DiskWrapper::modified(self, path)
+    fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
+        DiskWrapper::modified_time(self, path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         DiskWrapper::rename(self, from, to)

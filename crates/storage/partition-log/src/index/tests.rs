@@ -2,12 +2,12 @@ use super::{Index, OffsetEntry, PAGE_ENTRIES};
 use crate::{Disk, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 
-const ENTRIES: i32 = 5 * PAGE_ENTRIES as i32 + 77;
+const ENTRY_COUNT: i32 = 5 * PAGE_ENTRIES as i32 + 77;
 
-fn index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
+fn populated_index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
     disk.create_dir(path.parent().unwrap()).unwrap();
     let mut index = Index::empty();
-    for at in 1..=ENTRIES {
+    for at in 1..=ENTRY_COUNT {
         let entry = OffsetEntry { relative_offset: at * 10, position: at * 100 };
         index.append(disk, || path.to_owned(), entry).unwrap();
     }
@@ -17,9 +17,9 @@ fn index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
 #[test]
 fn floor_lookup_returns_correct_entry_regardless_of_lookup_order() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
-    let mut index = index(&disk, &path);
-    let up = 0..=ENTRIES;
-    let zigzag = up.clone().map(|at| if at % 2 == 0 { at } else { ENTRIES - at });
+    let mut index = populated_index(&disk, &path);
+    let up = 0..=ENTRY_COUNT;
+    let zigzag = up.clone().map(|at| if at % 2 == 0 { at } else { ENTRY_COUNT - at });
     for at in up.clone().chain(up.rev()).chain(zigzag) {
         for (offset, expected) in [(at * 10, at), (at * 10 + 9, at), (at * 10 - 1, at - 1)] {
             let found = index.floor(&disk, || path.to_owned(), i64::from(offset)).unwrap();
@@ -31,9 +31,9 @@ fn floor_lookup_returns_correct_entry_regardless_of_lookup_order() {
 #[test]
 fn sequential_reader_opens_file_once_per_page() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
-    let mut index = index(&disk, &path);
+    let mut index = populated_index(&disk, &path);
     let mut opened = 0;
-    for at in 1..=ENTRIES {
+    for at in 1..=ENTRY_COUNT {
         let named = || {
             opened += 1;
             path.to_owned()
@@ -46,11 +46,11 @@ fn sequential_reader_opens_file_once_per_page() {
 #[test]
 fn truncated_entries_are_not_served_from_cached_page() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
-    let mut index = index(&disk, &path);
+    let mut index = populated_index(&disk, &path);
     assert!(index.floor(&disk, || path.to_owned(), 3_000).unwrap().is_some_and(|entry| entry.position == 30_000));
     index.truncate(&disk, &path, |entry| entry.position >= 20_000).unwrap();
     assert_eq!(index.floor(&disk, || path.to_owned(), 3_000).unwrap().map(|entry| entry.position), Some(19_900));
-    for at in 200..=ENTRIES {
+    for at in 200..=ENTRY_COUNT {
         let entry = OffsetEntry { relative_offset: at * 10 + 1, position: at * 100 + 1 };
         index.append(&disk, || path.to_owned(), entry).unwrap();
     }

@@ -12,11 +12,11 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn aborted(&mut self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
+    pub fn aborted_transactions(&mut self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         let mut found = Vec::new();
         for segment in self.segments[first..].iter().filter(|segment| segment.has_aborted) {
-            let file = self.partition_dir.file(segment.base, "txnindex");
+            let file = self.partition_dir.segment_file_path(segment.base, "txnindex");
             let Some(bytes) = self.disk.read(&file).map_err(DiskError::context("read", &file))? else { continue };
             for entry in TxnEntry::parse_all(&bytes) {
                 if entry.last_offset >= from && entry.first_offset < upper {
@@ -32,7 +32,7 @@ impl Log {
 
     /// Appends an aborted transaction to the index of segment `at`, which contains its marker.
     pub(super) fn append_aborted(&mut self, at: usize, entry: TxnEntry) -> Result<(), DiskError> {
-        let file_path = self.partition_dir.file(self.segments[at].base, "txnindex");
+        let file_path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
         let file = self.disk.open(&file_path, OpenMode::Write).map_err(DiskError::context("open", &file_path))?;
         let end = file.len().map_err(DiskError::context("measure", &file_path))?;
         let mut bytes = Vec::with_capacity(TxnEntry::SIZE);
@@ -45,11 +45,11 @@ impl Log {
 
     /// Removes the aborted transactions of segment `at` whose marker is at or above `end`. Also truncates the file at
     /// the first invalid entry, because a crash can leave zeros in place of unsynced data.
-    pub(super) fn truncate_aborted(&mut self, at: usize, end: Offset) -> Result<(), DiskError> {
+    pub(super) fn truncate_txn_index(&mut self, at: usize, end: Offset) -> Result<(), DiskError> {
         if !self.segments[at].has_aborted {
             return Ok(());
         }
-        let file_path = self.partition_dir.file(self.segments[at].base, "txnindex");
+        let file_path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
         let Some(bytes) = self.disk.read(&file_path).map_err(DiskError::context("read", &file_path))? else {
             return Ok(());
         };

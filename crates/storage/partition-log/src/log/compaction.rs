@@ -5,7 +5,9 @@
 //! step, the log contains either the old segments or their replacement.
 
 use super::{Log, SWAP_SUFFIX};
-use crate::cleaner::{CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SUFFIXES, SourceSegment};
+use crate::cleaner::{
+    CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES, SourceSegment,
+};
 use crate::deletion::{Deletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::index::Index;
@@ -76,7 +78,7 @@ impl Log {
     ///
     /// Fails on a disk error or corrupt data.
     pub fn cleanable_stats(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleanableStats>, ReadError> {
-        if !self.config.compact || self.offline.is_some() {
+        if !self.config.is_compacted || self.offline.is_some() {
             return Ok(None);
         }
         let (count, dirty_from) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
@@ -105,14 +107,14 @@ impl Log {
         let (count, first_dirty_offset) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
         let source = |at: usize| {
             let segment = &self.segments[at];
-            let index_bytes = segment.offsets.bytes().max(segment.time_index.bytes());
+            let index_bytes = segment.offsets.size_bytes().max(segment.time_index.size_bytes());
             SourceSegment { base: segment.base, end: self.segments[at + 1].base, bytes: segment.size, index_bytes }
         };
-        let sources: Vec<SourceSegment> = (0..count).map(source).collect();
-        let Some(last) = sources.last().filter(|last| last.end > first_dirty_offset) else { return Ok(None) };
+        let source_segments: Vec<SourceSegment> = (0..count).map(source).collect();
+        let Some(last) = source_segments.last().filter(|last| last.end > first_dirty_offset) else { return Ok(None) };
         let end = last.end;
         let trusts_all = self.config.disabled_checks.skip_aborted_record_check.is_active();
-        let aborted = if trusts_all { Vec::new() } else { self.aborted(self.segments[0].base, end)? };
+        let aborted = if trusts_all { Vec::new() } else { self.aborted_transactions(self.segments[0].base, end)? };
         let producers = self.producers.iter().map(|(id, entry)| {
             let records_end = entry.batches.back().map(|batch| batch.last_offset);
             (id, LastProducerWrite { epoch: entry.epoch, records_end })
@@ -121,7 +123,7 @@ impl Log {
             dir: self.partition_dir.clone(),
             config: Arc::clone(&self.config),
             now,
-            sources,
+            source_segments,
             first_dirty_offset,
             producers: producers.collect(),
             aborted,
@@ -134,7 +136,8 @@ impl Log {
     #[must_use]
     pub fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
         let first = self.segments.first().map(|segment| segment.base);
-        plan.truncation_count != self.truncation_count || first != plan.sources.first().map(|source| source.base)
+        plan.truncation_count != self.truncation_count
+            || first != plan.source_segments.first().map(|source| source.base)
     }
 
     /// Replaces the source segments with a compacted segment.
@@ -157,7 +160,7 @@ impl Log {
     fn try_swap_in(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
         let from = self.segments.partition_point(|segment| segment.base < new.base);
         let to = self.segments.partition_point(|segment| segment.base < new.end);
-        let expected = plan.sources.iter().filter(|source| (new.base..new.end).contains(&source.base));
+        let expected = plan.source_segments.iter().filter(|source| (new.base..new.end).contains(&source.base));
         let found = self.segments[from..to].iter().map(|segment| segment.base);
         // Check that the source segments are unchanged. Since the plan was made, retention may have deleted the oldest
         // of them, or a follower truncation may have removed the newest.
@@ -165,24 +168,30 @@ impl Log {
             || self.offline.is_some()
             || !expected.map(|source| source.base).eq(found)
         {
-            for suffix in SUFFIXES {
-                self.remove(&self.partition_dir.file(new.base, &with_temp_suffix(suffix, CLEANED_SUFFIX)))?;
+            for suffix in SEGMENT_FILE_SUFFIXES {
+                self.remove_file_if_exists(
+                    &self.partition_dir.segment_file_path(new.base, &with_temp_suffix(suffix, CLEANED_SUFFIX)),
+                )?;
             }
             return Ok(None);
         }
-        self.change_suffixes(new.base, &SUFFIXES, CLEANED_SUFFIX, SWAP_SUFFIX)?;
+        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         self.sync_names()?;
         let mut old: Vec<Segment> = self.segments.drain(from..to).collect();
         let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
         let mut paths: Vec<PathBuf> = Vec::new();
         for segment in &old {
-            for suffix in SUFFIXES {
-                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, suffix))?);
+            for suffix in SEGMENT_FILE_SUFFIXES {
+                paths.extend(
+                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, suffix))?,
+                );
             }
             // Delete the producer snapshot of every replaced segment except the first. The new segment has the same
             // base offset as the first and reuses its snapshot.
             if segment.base > new.base {
-                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, SNAPSHOT))?);
+                paths.extend(
+                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, SNAPSHOT))?,
+                );
             }
         }
         if old.len() > 1 {
@@ -193,16 +202,16 @@ impl Log {
         // Remove `.swap` from the log file before the indexes. If an index lost the suffix first, crash recovery would
         // delete it as belonging to an old segment. Most indexes can be rebuilt, but the transaction index cannot, so
         // sync in between if there is one.
-        self.change_suffixes(new.base, &SUFFIXES[..1], SWAP_SUFFIX, "")?;
+        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[..1], SWAP_SUFFIX, "")?;
         if new.has_aborted {
             self.sync_names()?;
         }
-        self.change_suffixes(new.base, &SUFFIXES[1..], SWAP_SUFFIX, "")?;
+        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[1..], SWAP_SUFFIX, "")?;
         let exists = |base: Offset, suffix: &str| {
             !(new.base..new.end).contains(&base) || (suffix == SNAPSHOT && base == new.base)
         };
         self.unsynced_files.retain(|(base, suffix)| exists(*base, suffix));
-        let segment = self.load_cleaned(new)?;
+        let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(from, segment);
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
@@ -214,8 +223,8 @@ impl Log {
     /// has a transaction index.
     fn change_suffixes(&self, base: Offset, suffixes: &[&str], from: &str, to: &str) -> Result<(), DiskError> {
         for suffix in suffixes {
-            let from = self.partition_dir.file(base, &with_temp_suffix(suffix, from));
-            match self.disk.rename(&from, &self.partition_dir.file(base, &with_temp_suffix(suffix, to))) {
+            let from = self.partition_dir.segment_file_path(base, &with_temp_suffix(suffix, from));
+            match self.disk.rename(&from, &self.partition_dir.segment_file_path(base, &with_temp_suffix(suffix, to))) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(DiskError::context("rename", &from)(error));
                 }
@@ -230,12 +239,12 @@ impl Log {
         self.disk.sync_dir(&dir).map_err(DiskError::context("sync the directory", &dir))
     }
 
-    fn load_cleaned(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
+    fn load_cleaned_segment(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
         let disk = self.disk.as_ref();
-        let mut segment = Segment::listed(new.base, new.size);
+        let mut segment = Segment::from_dir_listing(new.base, new.size);
         segment.has_aborted = new.has_aborted;
         for suffix in ["index", "timeindex"] {
-            let path = self.partition_dir.file(new.base, suffix);
+            let path = self.partition_dir.segment_file_path(new.base, suffix);
             let len = disk.file_len(&path).map_err(DiskError::context("measure", &path))?;
             match suffix {
                 "index" => segment.offsets = Index::load(disk, &path, len)?.unwrap_or_else(Index::empty),

@@ -14,18 +14,18 @@ use types::Offset;
 const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
 
 /// The segment and index files in a partition directory, with their sizes.
-pub(super) struct Files {
+pub(super) struct SegmentFileListing {
     pub(super) logs: BTreeMap<Offset, u64>,
     pub(super) other_file_sizes: BTreeMap<(Offset, String), u64>,
     pub(super) has_epochs: bool,
 }
 
-impl Files {
+impl SegmentFileListing {
     /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
     pub(super) fn segments(&self) -> Vec<Segment> {
         let has_aborted = |base: Offset| self.other_file_sizes.contains_key(&(base, "txnindex".to_owned()));
         let segment = |(base, size): (&Offset, &u64)| {
-            let mut segment = Segment::listed(*base, *size);
+            let mut segment = Segment::from_dir_listing(*base, *size);
             segment.has_aborted = has_aborted(*base);
             segment
         };
@@ -33,15 +33,15 @@ impl Files {
     }
 }
 
-pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Files, LogError> {
-    let mut files = Files { logs: BTreeMap::new(), other_file_sizes: BTreeMap::new(), has_epochs: false };
+pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentFileListing, LogError> {
+    let mut files = SegmentFileListing { logs: BTreeMap::new(), other_file_sizes: BTreeMap::new(), has_epochs: false };
     let len = |name: &str| {
         let file = dir.join(name);
         disk.file_len(&file).map_err(DiskError::context("measure", &file))
     };
-    let mut names = disk.names(dir).map_err(DiskError::context("list", dir))?;
+    let mut names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
     if swap::recover_swap(disk, dir, &names)? {
-        names = disk.names(dir).map_err(DiskError::context("list", dir))?;
+        names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
     }
     for (name, _) in names {
         if TEMP_SUFFIXES.iter().any(|suffix| name.strip_suffix(suffix).is_some_and(|rest| rest.ends_with('.'))) {
@@ -49,7 +49,7 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Files, LogError> {
             disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
             continue;
         }
-        files.has_epochs |= name == crate::epochs::FILE;
+        files.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
         match parse_file_name(&name) {
             Some((base, "log")) => {
                 files.logs.insert(base, len(&name)?);

@@ -68,7 +68,7 @@ impl Log {
     /// Returns the offset up to which the log is durable once `ticket` is committed, or `None` if the log has since
     /// been truncated or gone offline.
     #[must_use]
-    pub fn durable_end(&self, ticket: &PendingLogSync) -> Option<Offset> {
+    pub fn durable_end_offset(&self, ticket: &PendingLogSync) -> Option<Offset> {
         // Do not trust a successful commit if the log is offline. The kernel reports a write error only once, so a sync
         // made by the log itself may have received the error that the commit missed.
         (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
@@ -103,7 +103,7 @@ impl Log {
         }
         self.needs_close = !closes && (self.needs_close || is_touched);
         let disk = Arc::clone(&self.disk);
-        let ActiveSegment { segment, partition_dir } = self.active();
+        let ActiveSegment { segment, partition_dir } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
         let base = segment.base;
         self.schedule_index_sync(base);
@@ -113,10 +113,10 @@ impl Log {
         }
         let unsynced = std::mem::take(&mut self.unsynced_files);
         let mut files: Vec<PathBuf> =
-            unsynced.iter().map(|(base, suffix)| self.partition_dir.file(*base, suffix)).collect();
+            unsynced.iter().map(|(base, suffix)| self.partition_dir.segment_file_path(*base, suffix)).collect();
         for segment in &mut self.segments {
             if std::mem::take(&mut segment.is_unflushed) {
-                files.push(self.partition_dir.file(segment.base, "log"));
+                files.push(self.partition_dir.segment_file_path(segment.base, "log"));
             }
         }
         let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
@@ -162,10 +162,10 @@ impl Log {
             return Ok(());
         }
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
-        let old = self.flushed_snapshot.replace(ticket.end_offset);
+        let old = self.flushed_snapshot_offset.replace(ticket.end_offset);
         let is_spare = |offset: &Offset| *offset != ticket.end_offset && !self.has_segment_at(*offset);
         match old.filter(is_spare) {
-            Some(offset) => self.remove(&self.partition_dir.file(offset, SNAPSHOT)),
+            Some(offset) => self.remove_file_if_exists(&self.partition_dir.segment_file_path(offset, SNAPSHOT)),
             None => Ok(()),
         }
     }
@@ -206,7 +206,7 @@ impl Log {
     /// Removes all producer snapshots except the latest two and those at segment base offsets.
     fn delete_old_snapshots(&mut self) -> Result<(), DiskError> {
         let (mut found, dir) = (Vec::new(), self.partition_dir.path());
-        for entry in self.disk.list(&dir).map_err(DiskError::context("list", &dir))? {
+        for entry in self.disk.list_entries(&dir).map_err(DiskError::context("list", &dir))? {
             if let Some((offset, "snapshot")) = parse_file_name(&entry.name) {
                 found.push(offset);
             }
@@ -214,7 +214,7 @@ impl Log {
         let keep_from = found.len().saturating_sub(2);
         for offset in &found[..keep_from] {
             if !self.has_segment_at(*offset) {
-                self.remove(&self.partition_dir.file(*offset, SNAPSHOT))?;
+                self.remove_file_if_exists(&self.partition_dir.segment_file_path(*offset, SNAPSHOT))?;
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::Log;
 use crate::error::AppendError;
-use crate::segment::Write;
+use crate::segment::WriteMode;
 use types::{Offset, Timestamp};
 
 impl Log {
@@ -38,16 +38,16 @@ impl Log {
             batch.verify_crc()?;
             let header = batch.header;
             if !may_follow(header.base_offset, self.log_end) {
-                return Err(AppendError::NotContiguous { expected: self.log_end, actual: header.base_offset });
+                return Err(AppendError::NotContiguous { expected: self.log_end, base_offset: header.base_offset });
             }
             if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
-                return Err(AppendError::StaleEpoch { current, actual: header.leader_epoch });
+                return Err(AppendError::StaleEpoch { current, batch_epoch: header.leader_epoch });
             }
             if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {
                 self.write_replicated(&bytes[unwritten.clone()])?;
                 unwritten.start = unwritten.end;
             }
-            self.write(now, &[batch.bytes()], &header, Write::Deferred)?;
+            self.write_batch(now, &[batch.bytes()], &header, WriteMode::Deferred)?;
             unwritten.end += header.size;
             Ok(())
         });
@@ -55,7 +55,7 @@ impl Log {
         if let Err(AppendError::Offline(error)) = &written {
             // The log end offset already includes batches that were not written to the file. Mark the segment as
             // failed, so that no commit reports those batches as durable.
-            self.active().segment.mark_write_failed(error.clone());
+            self.active_segment().segment.mark_write_failed(error.clone());
         }
         written.and(appended)
     }

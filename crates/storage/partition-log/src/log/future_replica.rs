@@ -87,7 +87,7 @@ impl Log {
         // Compact the new log from the beginning, because some records may have been copied before the old log
         // compacted them. If compaction is no longer enabled, keep the old value, which then only shows that the log
         // may have offset gaps.
-        self.first_dirty_offset = if self.config.compact { Offset::ZERO } else { old.first_dirty_offset };
+        self.first_dirty_offset = if self.config.is_compacted { Offset::ZERO } else { old.first_dirty_offset };
         self.has_unflushed_writes = true;
     }
 

@@ -43,7 +43,7 @@ impl Log {
             best = newer.map(|newest| (newest, at)).or(best);
         }
         let Some(((timestamp, offset), at)) = best else { return Ok(None) };
-        match self.segments[at].locate(disk.as_ref(), &self.partition_dir, offset)? {
+        match self.segments[at].locate_by_offset(disk.as_ref(), &self.partition_dir, offset)? {
             Some(batch) => self.find_record_by_timestamp(at, &batch, timestamp),
             None => Ok(None),
         }
@@ -54,7 +54,7 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let segment = &mut self.segments[at];
         let newest = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;
-        let batch = segment.locate(disk.as_ref(), &self.partition_dir, newest.1)?;
+        let batch = segment.locate_by_offset(disk.as_ref(), &self.partition_dir, newest.1)?;
         if batch.is_some_and(|batch| batch.header.base_offset >= self.log_start) {
             return Ok(Some(newest));
         }
@@ -63,7 +63,7 @@ impl Log {
             None => Box::new(self.scan_from_log_start(at)?),
         };
         let segment = &mut self.segments[at];
-        segment.scan(disk.as_ref(), &self.partition_dir, walked.next_position, |header| {
+        segment.scan_for_batch(disk.as_ref(), &self.partition_dir, walked.next_position, |header| {
             if walked.max_timestamp.is_none_or(|(known, _)| header.max_timestamp > known) {
                 walked.max_timestamp = Some((header.max_timestamp, header.last_offset()));
             }
@@ -77,7 +77,7 @@ impl Log {
     fn scan_from_log_start(&mut self, at: usize) -> Result<StartSegmentScan, ReadError> {
         let log_start = self.log_start;
         let disk = Arc::clone(&self.disk);
-        let Some(batch) = self.segments[at].locate(disk.as_ref(), &self.partition_dir, log_start)? else {
+        let Some(batch) = self.segments[at].locate_by_offset(disk.as_ref(), &self.partition_dir, log_start)? else {
             return Ok(StartSegmentScan { log_start, next_position: self.segments[at].size, max_timestamp: None });
         };
         if batch.header.base_offset >= log_start {

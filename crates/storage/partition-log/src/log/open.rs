@@ -3,8 +3,8 @@
 //! After a clean shutdown, a log is opened from its file names, file sizes and last index entries, and only the last
 //! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
 
-use super::files::{Files, list};
-use super::recover::{Recovery, RecoveryListener, RecoveryTracker};
+use super::files::{SegmentFileListing, list_segment_files};
+use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::{Log, LogOptions, corruption_error};
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
@@ -39,7 +39,7 @@ impl Log {
             producers: ProducerStates::default(),
             epochs: LeaderEpochs::default(),
             dir_entries_dirty: true,
-            flushed_snapshot: None,
+            flushed_snapshot_offset: None,
             truncation_count: 0,
             wal: None,
             dir_is_new: true,
@@ -61,7 +61,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corruption below the recovery point.
-    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Log, Recovery), LogError> {
+    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Log, RecoveryStats), LogError> {
         Log::open_with_progress(disk, options, &())
     }
 
@@ -74,13 +74,13 @@ impl Log {
         disk: Arc<dyn Disk>,
         options: LogOptions,
         watch: &dyn RecoveryListener,
-    ) -> Result<(Log, Recovery), LogError> {
+    ) -> Result<(Log, RecoveryStats), LogError> {
         let dir = options.partition_dir.path();
-        let files = list(disk.as_ref(), &dir)?;
+        let files = list_segment_files(disk.as_ref(), &dir)?;
         let epochs = if files.has_epochs { LeaderEpochs::load(disk.as_ref(), &dir)? } else { LeaderEpochs::default() };
         let Some(first) = files.logs.keys().next().copied() else {
             let has_epochs = epochs != LeaderEpochs::default();
-            return Ok((Log::open_empty(disk, options, &files, has_epochs)?, Recovery::default()));
+            return Ok((Log::open_empty(disk, options, &files, has_epochs)?, RecoveryStats::default()));
         };
         let mut log = Log {
             disk,
@@ -95,7 +95,7 @@ impl Log {
             producers: ProducerStates::default(),
             epochs,
             dir_entries_dirty: false,
-            flushed_snapshot: None,
+            flushed_snapshot_offset: None,
             truncation_count: 0,
             wal: None,
             dir_is_new: false,
@@ -117,7 +117,7 @@ impl Log {
             let last = log.segments.last().expect("a log should have at least one segment");
             let reason =
                 format!("the log ends at offset {}, but was closed at offset {}", log.log_end, options.recovery_point);
-            return Err(corruption_error(log.partition_dir.file(last.base, "log"), last.size, reason));
+            return Err(corruption_error(log.partition_dir.segment_file_path(last.base, "log"), last.size, reason));
         }
         if log.log_end < options.log_start {
             // The log ends below its start offset, which means that the start offset was advanced past records that
@@ -138,7 +138,12 @@ impl Log {
 
     /// Opens a log whose directory has no segments. This is an error if the recovery point shows that records were
     /// synced.
-    fn open_empty(disk: Arc<dyn Disk>, options: LogOptions, files: &Files, has_epochs: bool) -> Result<Log, LogError> {
+    fn open_empty(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        files: &SegmentFileListing,
+        has_epochs: bool,
+    ) -> Result<Log, LogError> {
         if options.recovery_point > options.log_start {
             let reason = format!(
                 "no segments found, but the log was synced up to offset {}: restore the files from a backup or \
@@ -146,18 +151,23 @@ impl Log {
                  them",
                 options.recovery_point
             );
-            return Err(corruption_error(options.partition_dir.file(options.log_start, "log"), 0, reason));
+            return Err(corruption_error(options.partition_dir.segment_file_path(options.log_start, "log"), 0, reason));
         }
         // Remove the producer snapshots and leader epochs left by the log that used to be in this directory, so that
         // the next startup does not load them.
         for (offset, _) in files.other_file_sizes.keys().filter(|(_, suffix)| suffix == "snapshot") {
-            let file = options.partition_dir.file(*offset, "snapshot");
+            let file = options.partition_dir.segment_file_path(*offset, "snapshot");
             disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
         }
         Ok(Log { epochs_dirty: has_epochs, has_unflushed_writes: has_epochs, ..Log::create(disk, options)? })
     }
 
-    fn load_segments(&mut self, files: &Files, clean: bool, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
+    fn load_segments(
+        &mut self,
+        files: &SegmentFileListing,
+        clean: bool,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
         let last = self.segments.len() - 1;
         for at in 0..self.segments.len() {
             let next = self.segments.get(at + 1).map(|next| next.base);
@@ -177,7 +187,11 @@ impl Log {
                     "the segment is empty, but the next one starts at offset {next}: restore the file from a backup \
                      or replica"
                 );
-                return Err(corruption_error(self.partition_dir.file(self.segments[at].base, "log"), 0, reason));
+                return Err(corruption_error(
+                    self.partition_dir.segment_file_path(self.segments[at].base, "log"),
+                    0,
+                    reason,
+                ));
             }
             if !self.load_indexes(at, files)? {
                 self.rebuild_indexes(at, tally)?;
@@ -190,13 +204,14 @@ impl Log {
     }
 
     /// Loads a segment's indexes. Returns false if they are missing or cannot be trusted.
-    fn load_indexes(&mut self, at: usize, files: &Files) -> Result<bool, LogError> {
+    fn load_indexes(&mut self, at: usize, files: &SegmentFileListing) -> Result<bool, LogError> {
         let base = self.segments[at].base;
         let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
         let (Some(offsets), Some(times)) = (len("index"), len("timeindex")) else { return Ok(false) };
         let disk = self.disk.as_ref();
-        let offsets: Option<Index<OffsetEntry>> = Index::load(disk, &self.partition_dir.file(base, "index"), offsets)?;
-        let times = Index::load(disk, &self.partition_dir.file(base, "timeindex"), times)?;
+        let offsets: Option<Index<OffsetEntry>> =
+            Index::load(disk, &self.partition_dir.segment_file_path(base, "index"), offsets)?;
+        let times = Index::load(disk, &self.partition_dir.segment_file_path(base, "timeindex"), times)?;
         let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
         let segment = &mut self.segments[at];
         let within = offsets.last().is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
@@ -212,9 +227,9 @@ impl Log {
         let segment = self.segments.last_mut().expect("a log should have at least one segment");
         let mut end = segment.base;
         let mut position = segment.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
-        let log_path = dir.file(segment.base, "log");
+        let log_path = dir.segment_file_path(segment.base, "log");
         let base = segment.base;
-        let misfit = segment.scan(disk.as_ref(), &dir, position, |header| {
+        let misfit = segment.scan_for_batch(disk.as_ref(), &dir, position, |header| {
             let fits = fits_relative_offset(base, header.last_offset());
             if fits {
                 (end, position) = (header.next_offset(), position + header.size as u64);
@@ -249,7 +264,7 @@ impl Log {
     }
 }
 
-pub(super) fn to_log_error(error: ReadError, log: &Path) -> LogError {
+pub(super) fn read_error_to_log_error(error: ReadError, log: &Path) -> LogError {
     match error {
         ReadError::Disk(error) => error.into(),
         other => corruption_error(log.to_owned(), 0, other),

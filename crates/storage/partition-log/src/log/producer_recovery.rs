@@ -1,8 +1,8 @@
 //! Restores producer state when a log is opened, from the latest trusted snapshot and the batches after it.
 
 use super::Log;
-use super::files::Files;
-use super::open::to_log_error;
+use super::files::SegmentFileListing;
+use super::open::read_error_to_log_error;
 use crate::error::{DiskError, LogError};
 use crate::producers::ProducerStates;
 use std::sync::Arc;
@@ -13,13 +13,17 @@ impl Log {
     ///
     /// After a crash, `untrusted_from` is set. Snapshots above that offset, and aborted transaction index entries at or
     /// above it, are rebuilt, because they may not have reached the disk or may refer to batches that were lost.
-    pub(super) fn load_producers(&mut self, files: &Files, untrusted_from: Option<Offset>) -> Result<(), LogError> {
+    pub(super) fn load_producers(
+        &mut self,
+        files: &SegmentFileListing,
+        untrusted_from: Option<Offset>,
+    ) -> Result<(), LogError> {
         let mut from = self.segments[0].base;
         let mut is_found = false;
         for (offset, suffix) in files.other_file_sizes.keys().rev() {
-            let file = self.partition_dir.file(*offset, suffix);
+            let file = self.partition_dir.segment_file_path(*offset, suffix);
             if suffix == "txnindex" && untrusted_from.is_some_and(|untrusted| *offset >= untrusted) {
-                self.remove(&file)?;
+                self.remove_file_if_exists(&file)?;
             }
             if suffix != "snapshot" {
                 continue;
@@ -27,7 +31,7 @@ impl Log {
             if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
                 // Remove a snapshot beyond the trusted part of the log. It may describe truncated batches, whose
                 // offsets will be reused.
-                self.remove(&file)?;
+                self.remove_file_if_exists(&file)?;
                 continue;
             }
             if untrusted_from.is_none() && (is_found || *offset < from) {
@@ -37,7 +41,7 @@ impl Log {
             match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
                 // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
                 // if the log does not need the file, `storage verify` would report it as corrupt.
-                None => self.remove(&file)?,
+                None => self.remove_file_if_exists(&file)?,
                 Some(_) if is_found || *offset < from => {}
                 Some(states) => {
                     self.producers = states;
@@ -52,7 +56,11 @@ impl Log {
         if self.config.disabled_checks.skip_producer_replay.is_active() {
             return Ok(());
         }
-        if from < self.log_end { self.replay_producers(from, untrusted_from.unwrap_or(self.log_end)) } else { Ok(()) }
+        if from < self.log_end {
+            self.replay_producer_state(from, untrusted_from.unwrap_or(self.log_end))
+        } else {
+            Ok(())
+        }
     }
 
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
@@ -61,12 +69,12 @@ impl Log {
         let first = self.segments.partition_point(|segment| segment.base < untrusted);
         self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
         match first.checked_sub(1) {
-            Some(at) => self.truncate_aborted(at, untrusted).map_err(Into::into),
+            Some(at) => self.truncate_txn_index(at, untrusted).map_err(Into::into),
             None => Ok(()),
         }
     }
 
-    fn replay_producers(&mut self, from: Offset, untrusted_from: Offset) -> Result<(), LogError> {
+    fn replay_producer_state(&mut self, from: Offset, untrusted_from: Offset) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
@@ -77,9 +85,10 @@ impl Log {
                 self.store_producers(self.segments[at].base)?;
             }
             let segment = &mut self.segments[at];
-            let log_path = dir.file(segment.base, "log");
-            let mut found =
-                segment.locate(disk.as_ref(), &dir, from).map_err(|error| to_log_error(error, &log_path))?;
+            let log_path = dir.segment_file_path(segment.base, "log");
+            let mut found = segment
+                .locate_by_offset(disk.as_ref(), &dir, from)
+                .map_err(|error| read_error_to_log_error(error, &log_path))?;
             let mut written = None;
             while let Some(batch) = found {
                 let header = batch.header;
@@ -92,7 +101,7 @@ impl Log {
                 if header.has_producer_id() && written.is_none() {
                     // Append times are not stored, so use the file's modification time as an upper bound.
                     written = Some(
-                        disk.modified(&log_path)
+                        disk.modified_time(&log_path)
                             .map_err(DiskError::context("read the modification time of", &log_path))?,
                     );
                 }
@@ -101,8 +110,8 @@ impl Log {
                     self.append_aborted(at, entry)?;
                 }
                 let next = batch.position + header.size as u64;
-                let scanned = self.segments[at].scan(disk.as_ref(), &dir, next, |_| true);
-                found = scanned.map_err(|error| to_log_error(error, &log_path))?;
+                let scanned = self.segments[at].scan_for_batch(disk.as_ref(), &dir, next, |_| true);
+                found = scanned.map_err(|error| read_error_to_log_error(error, &log_path))?;
             }
             self.segments[at].release_resources();
         }

@@ -63,7 +63,8 @@ impl Log {
         loop {
             let next_base = self.segments.get(at + 1).map(|next| next.base);
             let segment = &mut self.segments[at];
-            let found = if from < upper { segment.locate(disk.as_ref(), &self.partition_dir, from)? } else { None };
+            let found =
+                if from < upper { segment.locate_by_offset(disk.as_ref(), &self.partition_dir, from)? } else { None };
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
                 // Continue with the next segment, because `from` may be in an offset gap that compaction left at the
                 // end of this one.
@@ -114,10 +115,10 @@ impl Log {
             let mut found = segment.locate_by_timestamp(disk.as_ref(), &self.partition_dir, time)?;
             if found.is_some_and(|batch| batch.header.last_offset() < self.log_start) {
                 // Skip directly past deleted batches instead of reading each one.
-                let left = segment.locate(disk.as_ref(), &self.partition_dir, self.log_start)?;
+                let left = segment.locate_by_offset(disk.as_ref(), &self.partition_dir, self.log_start)?;
                 let from = left.map_or(segment.size, |batch| batch.position);
-                found =
-                    segment.scan(disk.as_ref(), &self.partition_dir, from, |header| header.max_timestamp >= time)?;
+                found = segment
+                    .scan_for_batch(disk.as_ref(), &self.partition_dir, from, |header| header.max_timestamp >= time)?;
             }
             while let Some(batch) = found {
                 if let Some(record) = self.find_record_by_timestamp(at, &batch, time)? {
@@ -125,7 +126,7 @@ impl Log {
                 }
                 let next = batch.position + batch.header.size as u64;
                 found = self.segments[at]
-                    .scan(disk.as_ref(), &self.partition_dir, next, |header| header.max_timestamp >= time)?;
+                    .scan_for_batch(disk.as_ref(), &self.partition_dir, next, |header| header.max_timestamp >= time)?;
             }
         }
         Ok(None)
@@ -166,7 +167,7 @@ impl Log {
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut bytes = vec![0; batch.header.size];
-        let log = self.partition_dir.file(self.segments[at].base, "log");
+        let log = self.partition_dir.segment_file_path(self.segments[at].base, "log");
         let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
         let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
@@ -234,7 +235,7 @@ impl Log {
     pub fn name_topic_id(&mut self) -> Result<(), DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         self.disk
-            .rename(&temp_path, &self.partition_dir.join(crate::topic_id::FILE))
+            .rename(&temp_path, &self.partition_dir.join(crate::topic_id::PARTITION_METADATA_FILE))
             .map_err(DiskError::context("rename", &temp_path))?;
         self.dir_entries_dirty = true;
         Ok(())

@@ -5,9 +5,9 @@
 //! of the segment. Either way, the result is byte-identical to that of a full scan. This module does not depend on the
 //! clock or on how many logs are recovered concurrently.
 
-use super::files::Files;
+use super::files::SegmentFileListing;
 use super::{Log, corruption_error};
-use crate::batch_scan::{BadBatch, ScanBuffer};
+use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::OpenMode;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
@@ -18,7 +18,7 @@ use types::{Offset, Timestamp};
 
 /// Statistics of the recovery done while opening a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Recovery {
+pub struct RecoveryStats {
     /// Bytes scanned.
     pub scanned_bytes: u64,
     /// Bytes truncated from a torn tail.
@@ -43,7 +43,7 @@ impl RecoveryListener for () {
 
 /// Accumulates recovery statistics and reports progress to a [`RecoveryListener`].
 pub(super) struct RecoveryTracker<'w> {
-    pub(super) recovery: Recovery,
+    pub(super) recovery: RecoveryStats,
     listener: &'w dyn RecoveryListener,
     /// Segments reported to the listener but not scanned yet.
     remaining_segments: i64,
@@ -51,7 +51,7 @@ pub(super) struct RecoveryTracker<'w> {
 
 impl<'w> RecoveryTracker<'w> {
     pub(super) fn new(listener: &'w dyn RecoveryListener) -> Self {
-        Self { recovery: Recovery::default(), listener, remaining_segments: 0 }
+        Self { recovery: RecoveryStats::default(), listener, remaining_segments: 0 }
     }
 
     fn add_segments(&mut self, segments: usize) {
@@ -90,7 +90,11 @@ type LoadedIndexes = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
 impl Log {
     /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
     /// offset from which producer snapshots and aborted transaction entries cannot be trusted.
-    pub(super) fn recover(&mut self, files: &Files, tally: &mut RecoveryTracker<'_>) -> Result<Offset, LogError> {
+    pub(super) fn recover(
+        &mut self,
+        files: &SegmentFileListing,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<Offset, LogError> {
         let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
         tally.add_segments(self.segments.len() - from);
         let mut walk = self.resume_scan(from, files)?;
@@ -120,7 +124,7 @@ impl Log {
 
     /// Returns whether compaction may have left an offset gap that ends at `next`.
     pub(super) fn may_have_gap_before(&self, next: Offset) -> bool {
-        self.config.compact || next <= self.first_dirty_offset
+        self.config.is_compacted || next <= self.first_dirty_offset
     }
 
     /// Fails if synced records are missing between `end`, the end offset of the previous segment, and the segment at
@@ -139,20 +143,20 @@ impl Log {
              without the missing records",
             self.recovery_point
         );
-        Err(corruption_error(self.partition_dir.file(segment.base, "log"), segment.size, reason))
+        Err(corruption_error(self.partition_dir.segment_file_path(segment.base, "log"), segment.size, reason))
     }
 
     /// Starts a scan at the beginning of a segment.
     fn start_scan(&self, at: usize) -> SegmentScanState {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
-        let mut segment = Segment::listed(base, size);
+        let mut segment = Segment::from_dir_listing(base, size);
         segment.has_aborted = has_aborted;
         SegmentScanState { segment, position: 0, next_offset: base }
     }
 
     /// Starts a scan after the last indexed batch below the recovery point. Returns `None` if there is no such batch or
     /// the files are inconsistent, in which case the whole segment must be scanned.
-    fn resume_scan(&mut self, at: usize, files: &Files) -> Result<Option<SegmentScanState>, LogError> {
+    fn resume_scan(&mut self, at: usize, files: &SegmentFileListing) -> Result<Option<SegmentScanState>, LogError> {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
         let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
@@ -160,7 +164,10 @@ impl Log {
         if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
             return Ok(None);
         }
-        let (index, time_index) = (self.partition_dir.file(base, "index"), self.partition_dir.file(base, "timeindex"));
+        let (index, time_index) = (
+            self.partition_dir.segment_file_path(base, "index"),
+            self.partition_dir.segment_file_path(base, "timeindex"),
+        );
         let disk = Arc::clone(&self.disk);
         let disk = disk.as_ref();
         let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
@@ -168,7 +175,7 @@ impl Log {
         let Some(entry) = offsets.last() else { return Ok(None) };
         let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
         let times = Index::load_while(disk, &time_index, times_len, is_before)?;
-        let mut segment = Segment::listed(base, size);
+        let mut segment = Segment::from_dir_listing(base, size);
         (segment.offsets, segment.time_index, segment.has_aborted) = (offsets, times, has_aborted);
         let Some(header) = self.indexed_batch_header(&mut segment, entry)? else { return Ok(None) };
         if self.epochs.epoch_for_offset(header.base_offset).is_none_or(|epoch| epoch != header.leader_epoch) {
@@ -194,16 +201,16 @@ impl Log {
         let Some(position) = u64::try_from(entry.position).ok().filter(|position| *position < segment.size) else {
             return Ok(None);
         };
-        let log_path = self.partition_dir.file(segment.base, "log");
+        let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         let (file, size) = (segment.file(self.disk.as_ref(), &self.partition_dir)?, segment.size);
-        match ScanBuffer::default().batch(file.as_ref(), &log_path, position, size) {
+        match ScanBuffer::default().read_batch(file.as_ref(), &log_path, position, size) {
             Ok(header) => {
                 let matches_entry = header.base_offset >= segment.base
                     && header.last_offset() == segment.absolute_offset(entry.relative_offset);
                 Ok(matches_entry.then_some(header))
             }
-            Err(BadBatch::Disk(error)) => Err(error.into()),
-            Err(BadBatch::Bytes(_)) => Ok(None),
+            Err(InvalidBatchReason::Disk(error)) => Err(error.into()),
+            Err(InvalidBatchReason::Bytes(_)) => Ok(None),
         }
     }
 
@@ -215,7 +222,7 @@ impl Log {
         header: &BatchHeader,
     ) -> Result<bool, LogError> {
         let offset = segment.absolute_offset(time.relative_offset);
-        match segment.locate(self.disk.as_ref(), &self.partition_dir, offset) {
+        match segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, offset) {
             Ok(Some(found)) => Ok(found.header.max_timestamp == time.timestamp
                 && found.header.last_offset() == offset
                 && header.max_timestamp <= time.timestamp),
@@ -245,7 +252,7 @@ impl Log {
         tally.recovery.rebuilt_segments += 1;
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
-        let (base, log_path) = (segment.base, self.partition_dir.file(segment.base, "log"));
+        let (base, log_path) = (segment.base, self.partition_dir.segment_file_path(segment.base, "log"));
         let file = segment.file(disk, &self.partition_dir)?;
         // Drop the file from the page cache so that recovery reads what is really on disk. After a failed sync, the
         // cache can hold data that never reached the device.
@@ -261,16 +268,16 @@ impl Log {
         };
         if position == 0 {
             for suffix in ["index", "timeindex"] {
-                let file = self.partition_dir.file(base, suffix);
+                let file = self.partition_dir.segment_file_path(base, suffix);
                 disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
             }
         }
         let mut window = ScanBuffer::default();
         while position < size {
-            let header = match window.batch(file.as_ref(), &log_path, position, size) {
+            let header = match window.read_batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
-                Err(BadBatch::Disk(error)) => return Err(error.into()),
-                Err(BadBatch::Bytes(reason)) => {
+                Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+                Err(InvalidBatchReason::Bytes(reason)) => {
                     return self.handle_corruption(
                         at,
                         SegmentScanState { segment, position, next_offset },
@@ -321,12 +328,17 @@ impl Log {
     /// Loads the indexes without rebuilding them, as a faulty recovery would. Used as a negative control in tests.
     fn load_unverified_indexes(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
-            let file = self.partition_dir.file(base, suffix);
+            let file = self.partition_dir.segment_file_path(base, suffix);
             let found = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
             Ok(found.map_or(0, |bytes| bytes.len() as u64))
         };
-        let offsets = Index::load(self.disk.as_ref(), &self.partition_dir.file(base, "index"), len("index")?)?;
-        let times = Index::load(self.disk.as_ref(), &self.partition_dir.file(base, "timeindex"), len("timeindex")?)?;
+        let offsets =
+            Index::load(self.disk.as_ref(), &self.partition_dir.segment_file_path(base, "index"), len("index")?)?;
+        let times = Index::load(
+            self.disk.as_ref(),
+            &self.partition_dir.segment_file_path(base, "timeindex"),
+            len("timeindex")?,
+        )?;
         Ok((offsets, times))
     }
 
@@ -345,7 +357,7 @@ impl Log {
             return Ok(None);
         }
         if flushed || next_offset < self.recovery_point {
-            return Err(corruption_error(self.partition_dir.file(segment.base, "log"), position, reason));
+            return Err(corruption_error(self.partition_dir.segment_file_path(segment.base, "log"), position, reason));
         }
         tally.recovery.truncated_bytes += segment.size - position;
         // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.

@@ -12,7 +12,7 @@ use types::{ApiError, ErrorCode, Offset, Timestamp};
 
 /// When DeleteRecords covers the whole active segment, the segment is rolled and deleted only if it has at least this
 /// many bytes. Freeing less space is not worth creating the files of a new segment.
-const MIN_ROLL_BYTES: u64 = 1 << 20;
+const MIN_ROLL_FOR_DELETE_BYTES: u64 = 1 << 20;
 
 impl Log {
     /// Checks that `offset` is a valid log start offset.
@@ -75,7 +75,7 @@ impl Log {
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
             // can be uploaded.
             if self.config.tiered && !is_below_start && end > self.remote_end_offset {
-                rolls = is_active && segment.size >= MIN_ROLL_BYTES;
+                rolls = is_active && segment.size >= MIN_ROLL_FOR_DELETE_BYTES;
                 break;
             }
             surplus = surplus.saturating_sub(segment.size);
@@ -102,7 +102,7 @@ impl Log {
     fn is_below_log_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,
-            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_ROLL_BYTES,
+            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_ROLL_FOR_DELETE_BYTES,
         }
     }
 
@@ -120,7 +120,9 @@ impl Log {
         let mut paths = Vec::new();
         for segment in &dropped {
             for suffix in ["log", "index", "timeindex", "txnindex", SNAPSHOT] {
-                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, suffix))?);
+                paths.extend(
+                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, suffix))?,
+                );
             }
         }
         let first = self.segments[0].base;
@@ -143,7 +145,11 @@ impl Log {
         if self.producers.is_empty() || first < self.recovery_point {
             return Ok(());
         }
-        crate::sync_files(self.disk.as_ref(), self.partition_dir.log_dir(), &[self.partition_dir.file(first, SNAPSHOT)])
+        crate::sync_files(
+            self.disk.as_ref(),
+            self.partition_dir.log_dir(),
+            &[self.partition_dir.segment_file_path(first, SNAPSHOT)],
+        )
     }
 
     /// Releases the log's open files because its topic was deleted. The log must not be used afterward, since its file
@@ -152,7 +158,7 @@ impl Log {
         ReleasedFiles(self.segments.iter_mut().filter_map(Segment::take_file).collect())
     }
 
-    pub(super) fn rename_deleted(&self, file: PathBuf) -> Result<Option<PathBuf>, DiskError> {
+    pub(super) fn rename_with_deleted_suffix(&self, file: PathBuf) -> Result<Option<PathBuf>, DiskError> {
         let mut renamed = file.clone().into_os_string();
         renamed.push(".deleted");
         let renamed = PathBuf::from(renamed);

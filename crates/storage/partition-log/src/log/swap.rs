@@ -13,7 +13,7 @@
 //! `LogLoader` does the same.
 
 use super::corruption_error;
-use crate::batch_scan::{BadBatch, ScanBuffer};
+use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::cleaner::CLEANED_SUFFIX;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
@@ -22,7 +22,7 @@ use std::path::Path;
 use types::Offset;
 
 pub(crate) const SWAP_SUFFIX: &str = ".swap";
-const DELETED: &str = ".deleted";
+const DELETED_SUFFIX: &str = ".deleted";
 
 /// A segment file with a temporary suffix.
 struct SuffixedSegmentFile<'n> {
@@ -74,7 +74,7 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
     }
     if let Some((from, to)) = replaced {
         let is_old = |name: &str| {
-            let has_mark = [SWAP_SUFFIX, CLEANED_SUFFIX, DELETED].iter().any(|mark| name.ends_with(mark));
+            let has_mark = [SWAP_SUFFIX, CLEANED_SUFFIX, DELETED_SUFFIX].iter().any(|mark| name.ends_with(mark));
             !has_mark && parse_file_name(name).is_some_and(|(base, _)| base >= from && base < to)
         };
         names.iter().filter(|(name, is_dir)| !is_dir && is_old(name)).try_for_each(|(name, _)| remove(name))?;
@@ -97,7 +97,7 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
     let size = file.len().map_err(DiskError::context("measure", log))?;
     let (mut window, mut position, mut end) = (ScanBuffer::default(), 0, base);
     while position < size {
-        match window.batch(file.as_ref(), log, position, size) {
+        match window.read_batch(file.as_ref(), log, position, size) {
             Ok(header) if header.base_offset >= end => {
                 end = header.next_offset();
                 position += header.size as u64;
@@ -106,8 +106,8 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
                 let reason = format!("offset {} follows offset {end}", header.base_offset);
                 return Err(corruption_error(log.to_owned(), position, reason));
             }
-            Err(BadBatch::Disk(error)) => return Err(error.into()),
-            Err(BadBatch::Bytes(reason)) => return Err(corruption_error(log.to_owned(), position, reason)),
+            Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+            Err(InvalidBatchReason::Bytes(reason)) => return Err(corruption_error(log.to_owned(), position, reason)),
         }
     }
     Ok(end)

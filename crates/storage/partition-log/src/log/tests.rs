@@ -1,6 +1,6 @@
-use super::{Log, LogOptions, Recovery};
+use super::{Log, LogOptions, RecoveryStats};
 use crate::log_config::LogConfig;
-use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, PendingLogSync, ReadError, commit};
+use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, PendingLogSync, ReadError, commit_pending_syncs};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::Path;
@@ -20,12 +20,12 @@ mod swap;
 mod tiered;
 mod timestamps;
 
-const DIR: &str = "/d/t-0";
+const PARTITION_DIR: &str = "/d/t-0";
 
-fn options(had_clean_shutdown: bool) -> LogOptions {
+fn log_options(had_clean_shutdown: bool) -> LogOptions {
     let config = LogConfig { segment_bytes: 2_000, index_interval_bytes: 200, ..LogConfig::default() };
     LogOptions {
-        partition_dir: Path::new(DIR).into(),
+        partition_dir: Path::new(PARTITION_DIR).into(),
         config: config.into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
@@ -36,16 +36,16 @@ fn options(had_clean_shutdown: bool) -> LogOptions {
 
 fn new_log(disk: &FaultyMemDisk) -> Log {
     disk.create_dir(Path::new("/d")).unwrap();
-    let log = Log::create(Arc::new(disk.clone()), options(false)).unwrap();
+    let log = Log::create(Arc::new(disk.clone()), log_options(false)).unwrap();
     disk.sync_dir(Path::new("/d")).unwrap();
     log
 }
 
-fn reopen(disk: &FaultyMemDisk, clean: bool, recovery_point: Offset) -> Result<(Log, Recovery), LogError> {
-    Log::open(Arc::new(disk.clone()), LogOptions { recovery_point, ..options(clean) })
+fn reopen_log(disk: &FaultyMemDisk, clean: bool, recovery_point: Offset) -> Result<(Log, RecoveryStats), LogError> {
+    Log::open(Arc::new(disk.clone()), LogOptions { recovery_point, ..log_options(clean) })
 }
 
-fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
+fn build_batch(first: i64, count: i64, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for i in first..first + count {
         let value = format!("{i:0>size$}");
@@ -58,21 +58,21 @@ fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
     builder.build()
 }
 
-fn append(log: &mut Log, count: i64, size: usize) -> Offset {
-    let bytes = batch(log.log_end().0, count, size);
-    let valid = ValidBatch::internal(&bytes).unwrap();
+fn append_batch(log: &mut Log, count: i64, size: usize) -> Offset {
+    let bytes = build_batch(log.log_end().0, count, size);
+    let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
     log.append(Timestamp(5_000), &valid, LeaderEpoch(0)).unwrap().last_offset
 }
 
-fn sync(disk: &FaultyMemDisk, log: &mut Log) {
+fn sync_log(disk: &FaultyMemDisk, log: &mut Log) {
     if let Some(ticket) = log.prepare_sync().unwrap() {
-        commit(disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
+        commit_pending_syncs(disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
     }
     log.flush().unwrap();
 }
 
 /// Returns the record values from `from` to the log end offset.
-fn read_all(log: &mut Log, from: Offset) -> Vec<i64> {
+fn read_values_from(log: &mut Log, from: Offset) -> Vec<i64> {
     let (mut at, mut values) = (from, Vec::new());
     while at < log.log_end() {
         let slice = log.read(at, log.log_end(), 1 << 20, true).unwrap();
@@ -93,7 +93,7 @@ fn read_all(log: &mut Log, from: Offset) -> Vec<i64> {
 
 fn assert_values_match_offsets(log: &mut Log) {
     let end = log.log_end().0;
-    assert_eq!(read_all(log, log.log_start()), (log.log_start().0..end).collect::<Vec<_>>());
+    assert_eq!(read_values_from(log, log.log_start()), (log.log_start().0..end).collect::<Vec<_>>());
 }
 
 #[test]
@@ -101,11 +101,11 @@ fn appended_records_are_read_across_segments() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     assert!(log.segment_count() > 3);
     for from in [0, 1, 50, 100, 179] {
-        assert_eq!(read_all(&mut log, Offset(from)), (from..180).collect::<Vec<_>>());
+        assert_eq!(read_values_from(&mut log, Offset(from)), (from..180).collect::<Vec<_>>());
     }
     assert!(matches!(log.read(Offset(181), Offset(181), 1, true), Err(ReadError::OutOfRange { .. })));
     assert_eq!(log.read(Offset(180), Offset(180), 1, true).unwrap().len, 0);
@@ -116,7 +116,7 @@ fn read_returns_whole_first_batch_and_stops_at_upper_bound() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..6 {
-        append(&mut log, 2, 10);
+        append_batch(&mut log, 2, 10);
     }
     let slice = log.read(Offset(3), Offset(6), 1 << 20, true).unwrap();
     let bytes = log.read_slice(&slice).unwrap();
@@ -137,15 +137,15 @@ fn cleanly_closed_log_opens_without_scan() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     log.close().unwrap();
     drop(log);
-    let (mut log, recovery) = reopen(&disk, true, Offset::ZERO).unwrap();
-    assert_eq!(recovery, Recovery::default());
+    let (mut log, recovery) = reopen_log(&disk, true, Offset::ZERO).unwrap();
+    assert_eq!(recovery, RecoveryStats::default());
     assert_eq!((log.log_end(), log.recovery_point()), (Offset(180), Offset(180)));
     assert_values_match_offsets(&mut log);
-    append(&mut log, 3, 20);
+    append_batch(&mut log, 3, 20);
     assert_values_match_offsets(&mut log);
 }
 
@@ -154,7 +154,7 @@ fn timestamp_lookup_finds_records_in_any_segment() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     for time in [0, 1_000, 1_001, 1_077, 1_179] {
         let found = log.offset_for_timestamp(Timestamp(time)).unwrap().unwrap();
@@ -163,7 +163,7 @@ fn timestamp_lookup_finds_records_in_any_segment() {
     assert_eq!(log.offset_for_timestamp(Timestamp(1_180)).unwrap(), None);
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
     log.close().unwrap();
-    let (mut log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
+    let (mut log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(log.offset_for_timestamp(Timestamp(1_077)).unwrap().unwrap().offset, Offset(77));
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
 }
@@ -173,7 +173,7 @@ fn retention_deletes_segments_by_size_age_and_log_start_offset() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     let before = log.segment_count();
     log.reconfigure(LogConfig { retention_bytes: 4_000, retention_ms: -1, ..log.config().clone() });
@@ -191,7 +191,7 @@ fn retention_deletes_segments_by_size_age_and_log_start_offset() {
     log.reconfigure(LogConfig { retention_bytes: -1, retention_ms: 10, ..log.config().clone() });
     log.apply_retention(Timestamp(1_000_000), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(180), Offset(180)));
-    append(&mut log, 1, 5);
+    append_batch(&mut log, 1, 5);
     assert_values_match_offsets(&mut log);
 }
 
@@ -200,12 +200,12 @@ fn truncating_inside_a_batch_removes_the_whole_batch() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     log.truncate_to(Offset(100)).unwrap();
     assert_eq!(log.log_end(), Offset(99));
     assert_values_match_offsets(&mut log);
-    append(&mut log, 3, 20);
+    append_batch(&mut log, 3, 20);
     assert_values_match_offsets(&mut log);
     log.truncate_fully(Offset(500)).unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(500), Offset(500)));
@@ -216,17 +216,17 @@ fn recovery_truncates_partially_written_batch_once_and_then_changes_nothing() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..8 {
-        append(&mut log, 2, 10);
+        append_batch(&mut log, 2, 10);
     }
     drop(log);
-    let file = Path::new(DIR).join("00000000000000000000.log");
+    let file = Path::new(PARTITION_DIR).join("00000000000000000000.log");
     let original = disk.read(&file).unwrap().unwrap();
     for truncated_len in 0..original.len() {
         disk.overwrite(&file, &original[..truncated_len]);
-        let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+        let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert_values_match_offsets(&mut log);
         let recovered = disk.read(&file).unwrap().unwrap();
-        let (again, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
+        let (again, recovery) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert_eq!((again.log_end(), recovery.truncated_bytes), (log.log_end(), 0));
         assert_eq!(disk.read(&file).unwrap().unwrap(), recovered);
     }
@@ -236,11 +236,11 @@ fn recovery_truncates_partially_written_batch_once_and_then_changes_nothing() {
 fn every_bit_flip_in_last_batch_is_detected() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    append(&mut log, 2, 10);
+    append_batch(&mut log, 2, 10);
     let recovered_end = log.log_end();
-    append(&mut log, 2, 10);
+    append_batch(&mut log, 2, 10);
     drop(log);
-    let file = Path::new(DIR).join("00000000000000000000.log");
+    let file = Path::new(PARTITION_DIR).join("00000000000000000000.log");
     let original = disk.read(&file).unwrap().unwrap();
     let last_batch = original.len() / 2;
     for at in last_batch..original.len() {
@@ -253,7 +253,7 @@ fn every_bit_flip_in_last_batch_is_detected() {
             let mut bad = original.clone();
             bad[at] ^= 1 << bit;
             disk.overwrite(&file, &bad);
-            let (log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
+            let (log, recovery) = reopen_log(&disk, false, Offset::ZERO).unwrap();
             assert_eq!(log.log_end(), recovered_end, "byte {at} bit {bit}");
             assert!(recovery.truncated_bytes > 0);
         }
@@ -265,15 +265,15 @@ fn corruption_below_recovery_point_is_reported_not_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..4 {
-        append(&mut log, 2, 10);
+        append_batch(&mut log, 2, 10);
     }
     let end = log.log_end();
     drop(log);
-    let file = Path::new(DIR).join("00000000000000000000.log");
+    let file = Path::new(PARTITION_DIR).join("00000000000000000000.log");
     let mut bytes = disk.read(&file).unwrap().unwrap();
     bytes[70] ^= 1;
     disk.overwrite(&file, &bytes);
-    assert!(matches!(reopen(&disk, false, end), Err(LogError::Corrupt { .. })));
+    assert!(matches!(reopen_log(&disk, false, end), Err(LogError::Corrupt { .. })));
     assert_eq!(disk.read(&file).unwrap().unwrap(), bytes, "the corrupt file should be unchanged");
 }
 
@@ -281,10 +281,10 @@ fn corruption_below_recovery_point_is_reported_not_truncated() {
 fn append_error_takes_log_offline_permanently() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    append(&mut log, 2, 10);
+    append_batch(&mut log, 2, 10);
     disk.fail_after(Some(0));
-    let bytes = batch(2, 2, 10);
-    let valid = ValidBatch::internal(&bytes).unwrap();
+    let bytes = build_batch(2, 2, 10);
+    let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
     assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
     disk.fail_after(None);
     assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
@@ -307,18 +307,18 @@ fn producer_state_survives_crash() {
     };
     for sequence in 0..3 {
         let bytes = make_batch(sequence);
-        log.append(Timestamp(0), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+        log.append(Timestamp(0), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     }
     drop(log);
-    let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+    let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     let bytes = make_batch(1);
-    let again = log.append(Timestamp(0), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+    let again = log.append(Timestamp(0), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     assert_eq!((again.is_duplicate, again.first_offset, log.log_end()), (true, Offset(1), Offset(3)));
     let gap = make_batch(5);
-    let rejected = log.append(Timestamp(0), &ValidBatch::internal(&gap).unwrap(), LeaderEpoch(0));
+    let rejected = log.append(Timestamp(0), &ValidBatch::from_internal_batch(&gap).unwrap(), LeaderEpoch(0));
     assert!(matches!(rejected, Err(AppendError::Producer(_))));
     log.close().unwrap();
-    let (log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
+    let (log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(log.producers().iter().count(), 1);
 }
 
@@ -344,15 +344,15 @@ fn follower_append_rejects_batch_that_leaves_an_offset_gap() {
 fn leftover_temporary_files_are_removed() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    append(&mut log, 2, 10);
+    append_batch(&mut log, 2, 10);
     log.close().unwrap();
     for name in ["00000000000000000000.log.deleted", "00000000000000000000.log.cleaned", "leader-epoch-checkpoint.tmp"]
     {
-        disk.open(&Path::new(DIR).join(name), OpenMode::Write).unwrap();
+        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Write).unwrap();
     }
-    let (mut log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
+    let (mut log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_values_match_offsets(&mut log);
-    assert!(disk.list(Path::new(DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
+    assert!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
 }
 
 /// Runs appends, syncs and rolls, followed by a power loss. Returns the acknowledged offset, the log end offset and the
@@ -370,19 +370,20 @@ fn run_until_power_loss(
             0 => {
                 if let Some(ticket) = log.prepare_sync().unwrap() {
                     let dirs = if sync_names { ticket.dirs.clone() } else { Vec::new() };
-                    commit(&disk, Path::new("/d"), None, &[PendingLogSync { dirs, ..ticket.clone() }]).unwrap();
+                    commit_pending_syncs(&disk, Path::new("/d"), None, &[PendingLogSync { dirs, ..ticket.clone() }])
+                        .unwrap();
                     confirmed = ticket.end_offset;
                 }
             }
             1 => log.roll().unwrap(),
             _ => {
-                append(&mut log, i64::from(size % 3) + 1, usize::from(size));
+                append_batch(&mut log, i64::from(size % 3) + 1, usize::from(size));
             }
         }
     }
     let recovery_point = log.recovery_point();
     let after = disk.crash();
-    let found = reopen(&after, false, recovery_point).map(|(mut log, _)| read_all(&mut log, Offset::ZERO));
+    let found = reopen_log(&after, false, recovery_point).map(|(mut log, _)| read_values_from(&mut log, Offset::ZERO));
     (confirmed, log.log_end(), found)
 }
 
@@ -415,9 +416,9 @@ fn negative_control_records_are_lost_without_directory_sync() {
 fn commit_returns_error_when_sync_fails() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    sync(&disk, &mut log);
-    append(&mut log, 1, 10);
+    sync_log(&disk, &mut log);
+    append_batch(&mut log, 1, 10);
     let ticket = log.prepare_sync().unwrap().unwrap();
     disk.fail_after(Some(0));
-    assert!(commit(&disk, Path::new("/d"), None, &[ticket]).is_err());
+    assert!(commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).is_err());
 }

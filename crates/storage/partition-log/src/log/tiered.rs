@@ -139,11 +139,11 @@ impl Log {
         Ok(Some(SegmentFiles {
             log,
             indexes: [
-                self.partition_dir.file(first, "index"),
-                self.partition_dir.file(first, "timeindex"),
-                self.partition_dir.file(end, SNAPSHOT),
+                self.partition_dir.segment_file_path(first, "index"),
+                self.partition_dir.segment_file_path(first, "timeindex"),
+                self.partition_dir.segment_file_path(end, SNAPSHOT),
             ],
-            aborted: has_aborted.then(|| self.partition_dir.file(first, "txnindex")),
+            aborted: has_aborted.then(|| self.partition_dir.segment_file_path(first, "txnindex")),
             epochs: epochs.to_text(),
         }))
     }
@@ -162,10 +162,10 @@ impl Log {
         producers: &[u8],
     ) -> Result<(), LogError> {
         let dir = self.partition_dir.path();
-        let file = dir.join(epochs::FILE);
+        let file = dir.join(epochs::CHECKPOINT_FILE_NAME);
         let snapshot = ProducerStates::from_snapshot(producers);
         let producers = snapshot.ok_or_else(|| LogError::Malformed {
-            path: self.partition_dir.file(offset, SNAPSHOT),
+            path: self.partition_dir.segment_file_path(offset, SNAPSHOT),
             reason: "the producer snapshot from tiered storage cannot be parsed".into(),
         })?;
         self.truncate_fully(offset)?;

@@ -1,7 +1,7 @@
 //! Log truncation, used when a follower diverges from its leader and during recovery.
 
-use super::files::list;
-use super::open::to_log_error;
+use super::files::list_segment_files;
+use super::open::read_error_to_log_error;
 use super::{Log, corruption_error};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError};
@@ -30,9 +30,9 @@ impl Log {
     /// for other records.
     fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
         segment.take_file().iter().for_each(|file| file.force_close());
-        ["log", "index", "timeindex", "txnindex", SNAPSHOT]
-            .iter()
-            .try_for_each(|suffix| self.remove(&self.partition_dir.file(segment.base, suffix)))
+        ["log", "index", "timeindex", "txnindex", SNAPSHOT].iter().try_for_each(|suffix| {
+            self.remove_file_if_exists(&self.partition_dir.segment_file_path(segment.base, suffix))
+        })
     }
 
     /// Empties a log that ends below its checkpointed log start offset, and restarts it at that `offset`, as Kafka
@@ -56,7 +56,7 @@ impl Log {
     /// scans.
     pub(super) fn truncate_segment(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
-        let log_path = self.partition_dir.file(segment.base, "log");
+        let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         segment
             .file(self.disk.as_ref(), &self.partition_dir)?
             .sync_data()
@@ -70,7 +70,7 @@ impl Log {
     }
 
     /// Removes a file that may be missing.
-    pub(super) fn remove(&self, file: &Path) -> Result<(), DiskError> {
+    pub(super) fn remove_file_if_exists(&self, file: &Path) -> Result<(), DiskError> {
         match self.disk.remove_file(file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(DiskError::context("remove", file)(error))
@@ -114,7 +114,7 @@ impl Log {
         let ends: Vec<Offset> = self.segments.iter().skip(1).map(|next| next.base).chain([self.log_end]).collect();
         for (segment, end) in self.segments.iter_mut().zip(ends) {
             if end >= self.recovery_point {
-                let path = dir.file(segment.base, "log");
+                let path = dir.segment_file_path(segment.base, "log");
                 segment.file(disk.as_ref(), &dir)?.sync_data().map_err(DiskError::context("sync", &path))?;
             }
         }
@@ -139,8 +139,10 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
         let segment = &mut self.segments[at];
-        let (base, log_path) = (segment.base, dir.file(segment.base, "log"));
-        let found = segment.locate(disk.as_ref(), &dir, offset).map_err(|error| to_log_error(error, &log_path))?;
+        let (base, log_path) = (segment.base, dir.segment_file_path(segment.base, "log"));
+        let found = segment
+            .locate_by_offset(disk.as_ref(), &dir, offset)
+            .map_err(|error| read_error_to_log_error(error, &log_path))?;
         let position = found.map_or(segment.size, |found| found.position);
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
@@ -167,9 +169,9 @@ impl Log {
         if self.epochs.truncate_from_end(self.log_end) {
             self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
-        self.truncate_aborted(at, self.log_end)?;
+        self.truncate_txn_index(at, self.log_end)?;
         self.producers = ProducerStates::default();
-        let files = list(self.disk.as_ref(), &self.partition_dir.path())?;
+        let files = list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?;
         self.load_producers(&files, None)
     }
 
@@ -209,9 +211,11 @@ impl Log {
         self.has_unflushed_writes = true;
         self.record_truncation(Offset::ZERO, 0)?;
         self.drop_segments_from(0, &mut 0)?;
-        for (offset, suffix) in list(self.disk.as_ref(), &self.partition_dir.path())?.other_file_sizes.keys() {
+        for (offset, suffix) in
+            list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?.other_file_sizes.keys()
+        {
             if suffix == SNAPSHOT {
-                self.remove(&self.partition_dir.file(*offset, suffix))?;
+                self.remove_file_if_exists(&self.partition_dir.segment_file_path(*offset, suffix))?;
             }
         }
         self.segments.push(Segment::create(self.disk.as_ref(), &self.partition_dir, offset)?);

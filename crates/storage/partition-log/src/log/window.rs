@@ -18,12 +18,12 @@ use types::{Offset, ProducerEpoch, ProducerId};
 const MAX_LOOKBACK_BYTES: u64 = 32 << 20;
 
 impl Log {
-    /// Validates a batch with [`crate::ProducerStates::check`]. If necessary, first reads the producer's last five
+    /// Validates a batch with [`crate::ProducerStates::validate_batch`]. If necessary, first reads the producer's last five
     /// batches (its deduplication window) back from the log.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
-        match self.producers.check(header) {
+        match self.producers.validate_batch(header) {
             Err(ProducerStateError::OutOfOrderSequence { id, .. }) if self.complete_window(id)? => {
-                Ok(self.producers.check(header)?)
+                Ok(self.producers.validate_batch(header)?)
             }
             checked => Ok(checked?),
         }
@@ -41,7 +41,7 @@ impl Log {
             ReadError::Corrupt(error) => AppendError::CorruptLog(error),
             ReadError::OutOfRange { .. } => unreachable!("lookups by position cannot be out of range"),
         })?;
-        self.producers.complete(id, earlier.into_iter());
+        self.producers.backfill_dedup_window(id, earlier.into_iter());
         Ok(true)
     }
 
@@ -68,7 +68,7 @@ impl Log {
                 header.producer_id == id && header.producer_epoch == epoch && !header.is_control()
             };
             let mut position = from;
-            while let Some(batch) = segment.scan(disk.as_ref(), &self.partition_dir, position, |header| {
+            while let Some(batch) = segment.scan_for_batch(disk.as_ref(), &self.partition_dir, position, |header| {
                 header.base_offset >= upper || is_one(header)
             })? {
                 if batch.header.base_offset >= upper {

@@ -22,7 +22,7 @@ pub(super) struct File {
     pub(super) modified: Timestamp,
 }
 
-fn apply(bytes: &mut Vec<u8>, change: &Change) {
+fn apply_change(bytes: &mut Vec<u8>, change: &Change) {
     match change {
         Change::Len(len) => bytes.resize(*len, 0),
         Change::Write { position, bytes: new } => {
@@ -41,21 +41,21 @@ impl File {
     }
 
     pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
-        self.change(Change::Write { position, bytes: bytes.to_vec() });
+        self.apply_unsynced_change(Change::Write { position, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, len: usize) {
-        self.change(Change::Len(len));
+        self.apply_unsynced_change(Change::Len(len));
     }
 
-    fn change(&mut self, change: Change) {
-        apply(&mut self.cached, &change);
+    fn apply_unsynced_change(&mut self, change: Change) {
+        apply_change(&mut self.cached, &change);
         self.unsynced.push(change);
     }
 
     pub(super) fn sync(&mut self) {
         for change in std::mem::take(&mut self.unsynced) {
-            apply(&mut self.durable, &change);
+            apply_change(&mut self.durable, &change);
         }
     }
 
@@ -69,7 +69,7 @@ impl File {
     /// Drops the clean cached data, which discards the bytes lost by a failed sync.
     pub(super) fn drop_cache(&mut self) {
         self.cached.clone_from(&self.durable);
-        self.unsynced.iter().for_each(|change| apply(&mut self.cached, change));
+        self.unsynced.iter().for_each(|change| apply_change(&mut self.cached, change));
     }
 
     /// Flips one bit in both the cached and the durable contents.
@@ -91,7 +91,7 @@ impl File {
         }
         match rng.below(8) {
             0 | 1 => {}
-            2 => self.unsynced.iter().for_each(|change| apply(&mut bytes, change)),
+            2 => self.unsynced.iter().for_each(|change| apply_change(&mut bytes, change)),
             3 | 4 => self.apply_random_prefix(&mut bytes, rng, sector),
             _ => self.apply_random_sectors(&mut bytes, rng, sector),
         }
@@ -100,7 +100,7 @@ impl File {
 
     fn apply_random_prefix(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
         let complete = rng.below(self.unsynced.len() as u64 + 1) as usize;
-        self.unsynced[..complete].iter().for_each(|change| apply(bytes, change));
+        self.unsynced[..complete].iter().for_each(|change| apply_change(bytes, change));
         if let Some(Change::Write { position, bytes: torn }) = self.unsynced.get(complete) {
             let mut surviving_len = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
@@ -108,7 +108,7 @@ impl File {
                 // measured from the start of the file.
                 surviving_len = ((position + surviving_len) / sector * sector).saturating_sub(*position);
             }
-            apply(bytes, &Change::Write { position: *position, bytes: torn[..surviving_len].to_vec() });
+            apply_change(bytes, &Change::Write { position: *position, bytes: torn[..surviving_len].to_vec() });
         }
     }
 
@@ -117,7 +117,7 @@ impl File {
         let odds = [1, 4, 7][rng.below(3) as usize];
         let mut cache = bytes.clone();
         for change in &self.unsynced {
-            apply(&mut cache, change);
+            apply_change(&mut cache, change);
             match change {
                 Change::Len(len) => {
                     if rng.below(8) < odds {
@@ -130,7 +130,7 @@ impl File {
                         // Copy the whole sector from the page cache, because writing a sector also persists all earlier
                         // writes to it.
                         if from < to && rng.below(8) < odds {
-                            apply(bytes, &Change::Write { position: from, bytes: cache[from..to].to_vec() });
+                            apply_change(bytes, &Change::Write { position: from, bytes: cache[from..to].to_vec() });
                         }
                     }
                 }

@@ -31,7 +31,7 @@ struct Dir {
     unsynced: Vec<Change>,
 }
 
-fn apply(names: &mut BTreeMap<String, Node>, change: &Change) {
+fn apply_change(names: &mut BTreeMap<String, Node>, change: &Change) {
     match change {
         Change::Put(name, node) => drop(names.insert(name.clone(), *node)),
         Change::Remove(name) => drop(names.remove(name)),
@@ -44,8 +44,8 @@ fn apply(names: &mut BTreeMap<String, Node>, change: &Change) {
 }
 
 impl Dir {
-    fn change(&mut self, change: Change) {
-        apply(&mut self.visible, &change);
+    fn apply_unsynced_change(&mut self, change: Change) {
+        apply_change(&mut self.visible, &change);
         self.unsynced.push(change);
     }
 }
@@ -81,7 +81,7 @@ impl DirectoryTree {
         Some(node)
     }
 
-    fn dir(&self, path: &Path) -> io::Result<usize> {
+    fn dir_index(&self, path: &Path) -> io::Result<usize> {
         match self.get(path) {
             Some(Node::Dir(at)) => Ok(at),
             _ => Err(not_found_error(path)),
@@ -89,12 +89,12 @@ impl DirectoryTree {
     }
 
     pub(super) fn list(&self, path: &Path) -> io::Result<&BTreeMap<String, Node>> {
-        Ok(&self.dirs[self.dir(path)?].visible)
+        Ok(&self.dirs[self.dir_index(path)?].visible)
     }
 
     /// Returns the indexes of all files under a directory, recursively.
     pub(super) fn files_below(&self, path: &Path) -> io::Result<BTreeSet<usize>> {
-        let (mut files, mut dirs) = (BTreeSet::new(), vec![self.dir(path)?]);
+        let (mut files, mut dirs) = (BTreeSet::new(), vec![self.dir_index(path)?]);
         while let Some(at) = dirs.pop() {
             for node in self.dirs[at].visible.values() {
                 match node {
@@ -108,13 +108,13 @@ impl DirectoryTree {
 
     /// Checks that the parent directory of `path` exists.
     pub(super) fn check_parent_exists(&self, path: &Path) -> io::Result<()> {
-        self.dir(split_path(path)?.0).map(drop)
+        self.dir_index(split_path(path)?.0).map(drop)
     }
 
     pub(super) fn put(&mut self, path: &Path, node: Node) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
-        let at = self.dir(dir)?;
-        self.dirs[at].change(Change::Put(name, node));
+        let at = self.dir_index(dir)?;
+        self.dirs[at].apply_unsynced_change(Change::Put(name, node));
         Ok(())
     }
 
@@ -142,12 +142,12 @@ impl DirectoryTree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.get(from).ok_or_else(|| not_found_error(from))?;
         let ((from_dir, from_name), (to_dir, to_name)) = (split_path(from)?, split_path(to)?);
-        let (old, new) = (self.dir(from_dir)?, self.dir(to_dir)?);
+        let (old, new) = (self.dir_index(from_dir)?, self.dir_index(to_dir)?);
         if old == new {
-            self.dirs[old].change(Change::Rename(from_name, to_name));
+            self.dirs[old].apply_unsynced_change(Change::Rename(from_name, to_name));
         } else {
-            self.dirs[new].change(Change::Put(to_name, node));
-            self.dirs[old].change(Change::Remove(from_name));
+            self.dirs[new].apply_unsynced_change(Change::Put(to_name, node));
+            self.dirs[old].apply_unsynced_change(Change::Remove(from_name));
         }
         Ok(())
     }
@@ -161,8 +161,8 @@ impl DirectoryTree {
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
-        let at = self.dir(dir)?;
-        self.dirs[at].change(Change::Remove(name));
+        let at = self.dir_index(dir)?;
+        self.dirs[at].apply_unsynced_change(Change::Remove(name));
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl DirectoryTree {
     }
 
     pub(super) fn sync(&mut self, path: &Path) -> io::Result<()> {
-        let at = self.dir(path)?;
+        let at = self.dir_index(path)?;
         self.sync_dir_at(at);
         Ok(())
     }
@@ -221,7 +221,7 @@ impl DirectoryTree {
             _ => rng.below(all as u64 + 1) as usize,
         };
         let mut names = dir.durable.clone();
-        dir.unsynced[..surviving].iter().for_each(|change| apply(&mut names, change));
+        dir.unsynced[..surviving].iter().for_each(|change| apply_change(&mut names, change));
         let number = after.dirs.len();
         after.dirs.push(Dir::default());
         for node in names.values_mut() {

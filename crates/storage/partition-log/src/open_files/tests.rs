@@ -1,7 +1,7 @@
 use super::FileLimitedDisk;
 use crate::{
-    Committed, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
-    OpenMode, PendingLogSync, WriteAheadLog, commit,
+    CommitMethod, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
+    OpenMode, PendingLogSync, WriteAheadLog, commit_pending_syncs,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
-const ROOT: &str = "/d";
-const LOGS: usize = 100;
+const LOG_DIR: &str = "/d";
+const LOG_COUNT: usize = 100;
 const FILES_MAX: usize = 8;
 
 /// A disk that counts its open files.
@@ -42,16 +42,16 @@ impl DiskWrapper for CountingDisk {
 }
 
 struct ManyLogsFixture {
-    mem: FaultyMemDisk,
+    mem_disk: FaultyMemDisk,
     disk: Arc<dyn Disk>,
     open: Arc<()>,
     wal: Arc<WriteAheadLog>,
     logs: Vec<Log>,
 }
 
-fn options(at: usize) -> LogOptions {
+fn log_options(at: usize) -> LogOptions {
     LogOptions {
-        partition_dir: Path::new(ROOT).join(format!("t-{at}")).into(),
+        partition_dir: Path::new(LOG_DIR).join(format!("t-{at}")).into(),
         config: LogConfig::default().into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
@@ -60,41 +60,41 @@ fn options(at: usize) -> LogOptions {
     }
 }
 
-fn append_to(log: &mut Log) {
+fn append_record(log: &mut Log) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(b"value"), ..NewRecord::default() });
     let bytes = builder.build();
-    let batch = ValidBatch::internal(&bytes).unwrap();
+    let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     log.append(Timestamp(1), &batch, LeaderEpoch(0)).unwrap();
 }
 
 impl ManyLogsFixture {
     fn new(files_max: usize) -> ManyLogsFixture {
-        let (mem, open) = (FaultyMemDisk::new(1), Arc::new(()));
-        let root = Path::new(ROOT);
-        mem.create_dir(root).unwrap();
-        let counting = CountingDisk { inner: mem.clone(), open: Arc::clone(&open) };
+        let (mem_disk, open) = (FaultyMemDisk::new(1), Arc::new(()));
+        let root = Path::new(LOG_DIR);
+        mem_disk.create_dir(root).unwrap();
+        let counting = CountingDisk { inner: mem_disk.clone(), open: Arc::clone(&open) };
         let disk: Arc<dyn Disk> = Arc::new(FileLimitedDisk::new(Arc::new(counting), files_max));
         let wal = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
         let create_log = |at: usize| {
-            let mut log = Log::create(Arc::clone(&disk), options(at)).unwrap();
+            let mut log = Log::create(Arc::clone(&disk), log_options(at)).unwrap();
             log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
             log.attach_wal(Arc::clone(&wal), Uuid(at as u128 + 1));
             log
         };
-        let mut many = ManyLogsFixture { logs: (0..LOGS).map(create_log).collect(), mem, disk, open, wal };
+        let mut many = ManyLogsFixture { logs: (0..LOG_COUNT).map(create_log).collect(), mem_disk, disk, open, wal };
         many.pending_syncs();
-        many.mem.sync_filesystem(root).unwrap();
+        many.mem_disk.sync_filesystem(root).unwrap();
         many
     }
 
     /// Returns the number of open files, including the write-ahead file once it has been written.
-    fn open(&self) -> usize {
+    fn open_file_count(&self) -> usize {
         Arc::strong_count(&self.open) - 2
     }
 
     fn append_to_each(&mut self) {
-        self.logs.iter_mut().for_each(append_to);
+        self.logs.iter_mut().for_each(append_record);
     }
 
     fn pending_syncs(&mut self) -> Vec<PendingLogSync> {
@@ -107,18 +107,18 @@ fn many_logs_are_written_and_read_with_few_files_open() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     for end in 1..=3 {
         many.append_to_each();
-        assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
+        assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
         assert!(many.logs.iter().all(|log| log.log_end() == Offset(end)));
     }
     for log in &mut many.logs {
         let slice = log.read(Offset::ZERO, Offset(3), 1 << 20, true).unwrap();
         assert_eq!(record::Batches::new(&log.read_slice(&slice).unwrap()).count(), 3);
     }
-    assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
+    assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
     // Negative control: with a high limit, each log keeps one file open.
-    let mut many = ManyLogsFixture::new(10 * LOGS);
+    let mut many = ManyLogsFixture::new(10 * LOG_COUNT);
     many.append_to_each();
-    assert_eq!(many.open(), LOGS);
+    assert_eq!(many.open_file_count(), LOG_COUNT);
 }
 
 #[test]
@@ -126,15 +126,15 @@ fn large_commit_round_is_durable_within_open_file_limit() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
     let tickets = many.pending_syncs();
-    assert_eq!(tickets.len(), LOGS);
-    assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
-    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), &tickets).unwrap();
-    assert_eq!(committed, Committed::WalSynced);
-    assert!(many.open() <= FILES_MAX + 1, "{} files are open", many.open());
-    let left: Arc<dyn Disk> = Arc::new(many.mem.crash());
-    crate::replay(left.as_ref(), Path::new(ROOT)).unwrap();
-    for at in 0..LOGS {
-        let (log, _) = Log::open(Arc::clone(&left), options(at)).unwrap();
+    assert_eq!(tickets.len(), LOG_COUNT);
+    assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
+    let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
+    assert_eq!(committed, CommitMethod::WalSynced);
+    assert!(many.open_file_count() <= FILES_MAX + 1, "{} files are open", many.open_file_count());
+    let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
+    crate::replay(left.as_ref(), Path::new(LOG_DIR)).unwrap();
+    for at in 0..LOG_COUNT {
+        let (log, _) = Log::open(Arc::clone(&left), log_options(at)).unwrap();
         assert_eq!(log.log_end(), Offset(1), "log {at}");
     }
 }
@@ -145,12 +145,12 @@ fn commit_reopens_closed_segment_files_to_sync_them() {
     many.append_to_each();
     let mut tickets = many.pending_syncs();
     tickets.truncate(2);
-    assert!(tickets.iter().all(|ticket| ticket.writes[0].file.get().is_none()));
-    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), &tickets).unwrap();
-    assert_eq!(committed, Committed::Files);
-    let left: Arc<dyn Disk> = Arc::new(many.mem.crash());
+    assert!(tickets.iter().all(|ticket| ticket.writes[0].file.file_if_open().is_none()));
+    let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
+    assert_eq!(committed, CommitMethod::Files);
+    let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
     for at in 0..2 {
-        let (log, _) = Log::open(Arc::clone(&left), options(at)).unwrap();
+        let (log, _) = Log::open(Arc::clone(&left), log_options(at)).unwrap();
         assert_eq!(log.log_end(), Offset(1), "log {at}");
     }
 }
@@ -160,9 +160,9 @@ fn concurrently_deleted_log_does_not_fail_commit() {
     let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
     let tickets = many.pending_syncs();
-    many.disk.rename(&options(0).partition_dir.path(), &Path::new(ROOT).join("t-0.gone-delete")).unwrap();
+    many.disk.rename(&log_options(0).partition_dir.path(), &Path::new(LOG_DIR).join("t-0.gone-delete")).unwrap();
     for tickets in [&tickets[..1], &tickets[..]] {
-        commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), tickets).unwrap();
+        commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), tickets).unwrap();
     }
 }
 
@@ -172,23 +172,23 @@ fn idle_log_holds_no_open_file() {
     many.append_to_each();
     many.pending_syncs();
     many.logs.iter_mut().for_each(Log::release_files);
-    assert_eq!(many.open(), 0);
+    assert_eq!(many.open_file_count(), 0);
     many.append_to_each();
-    assert!(many.open() <= FILES_MAX, "released files should not count toward the limit");
+    assert!(many.open_file_count() <= FILES_MAX, "released files should not count toward the limit");
 }
 
 /// Creates a log with five open segments.
 fn log_with_five_segments() -> (ManyLogsFixture, Log) {
-    let mut many = ManyLogsFixture::new(10 * LOGS);
+    let mut many = ManyLogsFixture::new(10 * LOG_COUNT);
     many.append_to_each();
     let mut log = many.logs.swap_remove(0);
     many.logs.clear();
     for _ in 0..4 {
         log.roll().unwrap();
-        append_to(&mut log);
+        append_record(&mut log);
     }
     log.prepare_sync().unwrap();
-    assert_eq!((many.open(), log.log_end()), (5, Offset(5)));
+    assert_eq!((many.open_file_count(), log.log_end()), (5, Offset(5)));
     (many, log)
 }
 
@@ -199,7 +199,7 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
     let deletion = log.drop_deleted().unwrap().unwrap();
     assert!(!deletion.is_read());
     let marked = |many: &ManyLogsFixture| {
-        let names = many.disk.names(&options(0).partition_dir.path()).unwrap();
+        let names = many.disk.list_names(&log_options(0).partition_dir.path()).unwrap();
         names.iter().filter(|(name, _)| name.ends_with(".deleted")).count()
     };
     assert_eq!(
@@ -208,7 +208,7 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
         "three segments of four files, the first without a snapshot"
     );
     deletion.remove(many.disk.as_ref()).unwrap();
-    assert_eq!(many.open(), 2, "only the remaining segments should be open");
+    assert_eq!(many.open_file_count(), 2, "only the remaining segments should be open");
     assert_eq!(marked(&many), 0);
 }
 
@@ -222,10 +222,10 @@ fn deleted_segment_stays_readable_only_until_removed() {
     let deletion = log.drop_deleted().unwrap().unwrap();
     log.release_files();
     assert!(deletion.is_read());
-    assert_eq!((many.open(), log.read_slice(&slice).unwrap().len()), (1, slice.len));
+    assert_eq!((many.open_file_count(), log.read_slice(&slice).unwrap().len()), (1, slice.len));
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(log.read_slice(&slice).is_err());
-    assert_eq!(many.open(), 0);
+    assert_eq!(many.open_file_count(), 0);
 }
 
 #[test]
@@ -233,13 +233,13 @@ fn deleted_log_releases_its_files() {
     let (many, mut log) = log_with_five_segments();
     let slice = log.read(Offset(4), Offset(5), 1 << 20, true).unwrap();
     let released = log.release_for_deletion();
-    let renamed = Path::new(ROOT).join("t-0.gone-delete");
-    many.disk.rename(&options(0).partition_dir.path(), &renamed).unwrap();
+    let renamed = Path::new(LOG_DIR).join("t-0.gone-delete");
+    many.disk.rename(&log_options(0).partition_dir.path(), &renamed).unwrap();
     let deletion = Deletion::for_dir(renamed.clone(), released, 0);
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
-    assert!(many.disk.names(&renamed).is_err());
-    assert_eq!(many.open(), 0, "the files should be closed even though the log and reader still exist");
+    assert!(many.disk.list_names(&renamed).is_err());
+    assert_eq!(many.open_file_count(), 0, "the files should be closed even though the log and reader still exist");
 }
 
 #[test]
@@ -249,11 +249,11 @@ fn truncated_segments_are_closed_despite_readers() {
     log.truncate_to(Offset(2)).unwrap();
     log.release_files();
     assert!(log.read_slice(&slices[0]).is_ok() && log.read_slice(&slices[1]).is_err());
-    assert_eq!(many.open(), 1);
+    assert_eq!(many.open_file_count(), 1);
     log.truncate_fully(Offset(9)).unwrap();
     log.release_files();
     assert!(log.read_slice(&slices[0]).is_err());
-    assert_eq!(many.open(), 0);
+    assert_eq!(many.open_file_count(), 0);
 }
 
 /// Unlike Thalweg, Kafka keeps the active segment, so deleting all records of a Kafka partition may free no disk space.
@@ -266,10 +266,10 @@ fn active_segment_is_removed_if_all_its_records_are_deleted_and_it_is_large() {
     assert!(log.size_bytes() > 0 && log.drop_deleted().unwrap().is_none(), "a few bytes are not worth a new segment");
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&vec![7; 2 << 20]), ..NewRecord::default() });
-    log.append(Timestamp(1), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
+    log.append(Timestamp(1), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
     log.delete_records(Offset(6), Offset(6)).unwrap();
     log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();
     assert_eq!((log.size_bytes(), log.log_start(), log.log_end()), (0, Offset(6), Offset(6)));
-    append_to(&mut log);
+    append_record(&mut log);
     assert_eq!(log.log_end(), Offset(7));
 }

@@ -6,7 +6,7 @@ use record::crc32c;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const VERSION: i16 = 1;
-const ENTRY: usize = 46;
+const ENTRY_BYTES: usize = 46;
 const HEADER_BYTES: usize = 10;
 
 /// Suffix of a snapshot file, which holds the producer state before the offset in its name.
@@ -19,7 +19,7 @@ impl ProducerStates {
     /// Kafka uses this field to expire producers, including when it opens a log that Thalweg wrote.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(4 + self.producers.len() * ENTRY);
+        let mut body = Vec::with_capacity(4 + self.producers.len() * ENTRY_BYTES);
         body.extend_from_slice(&i32::try_from(self.producers.len()).unwrap_or(i32::MAX).to_be_bytes());
         for (id, entry) in &self.producers {
             let last = entry.batches.back();
@@ -50,17 +50,17 @@ impl ProducerStates {
         }
         let count = i32::from_be_bytes(bytes.get(6..HEADER_BYTES)?.try_into().ok()?);
         let entries = bytes.get(HEADER_BYTES..)?;
-        if entries.len() != usize::try_from(count).ok()?.checked_mul(ENTRY)? {
+        if entries.len() != usize::try_from(count).ok()?.checked_mul(ENTRY_BYTES)? {
             return None;
         }
         let mut states = ProducerStates::default();
-        for entry in entries.chunks_exact(ENTRY) {
-            states.load(entry);
+        for entry in entries.chunks_exact(ENTRY_BYTES) {
+            states.load_snapshot_entry(entry);
         }
         Some(states)
     }
 
-    fn load(&mut self, raw: &[u8]) {
+    fn load_snapshot_entry(&mut self, raw: &[u8]) {
         let long = |at: usize| i64::from_be_bytes(raw[at..at + 8].try_into().expect("the slice should be eight bytes"));
         let int = |at: usize| i32::from_be_bytes(raw[at..at + 4].try_into().expect("the slice should be four bytes"));
         let id = ProducerId(long(0));

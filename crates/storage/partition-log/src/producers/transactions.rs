@@ -48,7 +48,7 @@ impl ProducerStates {
             return Ok(Some(TxnVerificationGuard { last_marker: None, has_epoch_per_txn }));
         };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: epoch });
         }
         let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
         let last_marker = entry.last_marker.0;
@@ -66,14 +66,18 @@ impl ProducerStates {
         header: &BatchHeader,
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
-        if self.check(header)?.is_some() {
+        if self.validate_batch(header)?.is_some() {
             return Ok(());
         }
         let id = header.producer_id;
         self.verify_transaction(id, header.producer_epoch, new)?;
         let has_nonzero_start = new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
         if has_nonzero_start && !self.producers.contains_key(&id) {
-            return Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, actual: header.base_sequence });
+            return Err(ProducerStateError::OutOfOrderSequence {
+                id,
+                last_sequence: -1,
+                base_sequence: header.base_sequence,
+            });
         }
         Ok(())
     }
@@ -115,11 +119,15 @@ impl ProducerStates {
     ) -> Result<bool, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else { return Ok(true) };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: epoch });
         }
         if coordinator_epoch < entry.coordinator_epoch {
             let current = entry.coordinator_epoch;
-            return Err(ProducerStateError::CoordinatorFenced { id, current, actual: coordinator_epoch });
+            return Err(ProducerStateError::CoordinatorFenced {
+                id,
+                current,
+                marker_coordinator_epoch: coordinator_epoch,
+            });
         }
         // If the log already has the bumped epoch, this marker was already written, and writing it again could end the
         // next transaction.

@@ -1,13 +1,13 @@
 //! On-disk format of the write-ahead file: control slots, blocks and records.
 
-use super::ALIGN;
+use super::ALIGNMENT_BYTES;
 use crate::disk::DiskFile;
 use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
 use std::io;
 use types::{Offset, Uuid};
 
-const MAGIC: &[u8; 8] = b"thalwal1";
+const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 /// Size of a block header: magic, generation, block number, length and CRC.
 pub(super) const HEADER_BYTES: usize = 32;
@@ -15,12 +15,12 @@ pub(super) const HEADER_BYTES: usize = 32;
 const CONTROL_BYTES: usize = 36;
 const CRC_POSITION: usize = 28;
 
-const BYTES: u8 = 1;
+const KIND_DATA: u8 = 1;
 const KIND_TRUNCATION: u8 = 2;
 const KIND_PREV_BLOCK_COUNT: u8 = 3;
 
 /// Positions of the two control slots.
-pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGN];
+pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGNMENT_BYTES];
 
 /// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ fn read_u64(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// Starts an empty block, reusing `buffer`.
-pub(super) fn start(mut buffer: Vec<u8>) -> Vec<u8> {
+pub(super) fn start_block(mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
     buffer.resize(HEADER_BYTES, 0);
     buffer
@@ -73,7 +73,7 @@ pub(super) fn start(mut buffer: Vec<u8>) -> Vec<u8> {
 
 /// Writes the header of a block whose records are complete.
 pub(super) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
-    buffer[..8].copy_from_slice(MAGIC);
+    buffer[..8].copy_from_slice(BLOCK_MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
     let len = u32::try_from(buffer.len()).expect("a group commit should be smaller than a write-ahead area");
@@ -105,7 +105,7 @@ pub(super) fn put_data_record(
     write: &UnsyncedWrite,
     file: &dyn DiskFile,
 ) -> io::Result<()> {
-    put_key(buffer, BYTES, key, write.base, write.start);
+    put_key(buffer, KIND_DATA, key, write.base, write.start);
     let len_at = buffer.len();
     let from = len_at + 4;
     let len = usize::try_from(write.end - write.start).map_err(io::Error::other)?;
@@ -135,27 +135,27 @@ pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
 
 /// Parses block number `block` of `generation` at the start of `bytes`, and returns its records and its aligned size.
 /// Returns `None` if the block is missing or not intact.
-pub(super) fn read(bytes: &[u8], generation: u64, block: u64, verify: bool) -> Option<(&[u8], usize)> {
+pub(super) fn parse_block(bytes: &[u8], generation: u64, block: u64, verify: bool) -> Option<(&[u8], usize)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    if !header.starts_with(MAGIC) || read_u64(header, 8) != generation || read_u64(header, 16) != block {
+    if !header.starts_with(BLOCK_MAGIC) || read_u64(header, 8) != generation || read_u64(header, 16) != block {
         return None;
     }
     let len = u32::from_be_bytes(header[24..CRC_POSITION].try_into().expect("the slice should be four bytes")) as usize;
     let block_bytes = bytes.get(..len).filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
     let crc = u32::from_be_bytes(header[CRC_POSITION..].try_into().expect("the slice should be four bytes"));
     (!verify || checksum(block_bytes) == crc)
-        .then(|| (&block_bytes[HEADER_BYTES..], len.next_multiple_of(ALIGN as usize)))
+        .then(|| (&block_bytes[HEADER_BYTES..], len.next_multiple_of(ALIGNMENT_BYTES as usize)))
 }
 
 /// Returns the generation and block number from a header without validating the block.
 pub(super) fn peek_header(bytes: &[u8]) -> Option<(u64, u64)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    header.starts_with(MAGIC).then(|| (read_u64(header, 8), read_u64(header, 16)))
+    header.starts_with(BLOCK_MAGIC).then(|| (read_u64(header, 8), read_u64(header, 16)))
 }
 
 /// The operation of a record in a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change<'a> {
+pub(super) enum RecordOperation<'a> {
     /// Segment data to write at the record's position.
     Bytes(&'a [u8]),
     /// A truncation. Replay discards the data that earlier records wrote at or after this record's position.
@@ -172,30 +172,30 @@ pub(super) struct Record<'a> {
     pub(super) dir_name: &'a str,
     pub(super) base: Offset,
     pub(super) position: u64,
-    pub(super) change: Change<'a>,
+    pub(super) change: RecordOperation<'a>,
 }
 
 /// Parses the records of a block. Returns `None` for malformed bytes, which an intact block never contains.
-pub(super) fn records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
-    fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
+pub(super) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
+    fn take_bytes<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
         let (head, tail) = bytes.split_at_checked(len)?;
         *bytes = tail;
         Some(head)
     }
     let mut records = Vec::new();
     while !bytes.is_empty() {
-        let kind = take(&mut bytes, 1)?[0];
-        let topic_id = Uuid(u128::from_be_bytes(take(&mut bytes, 16)?.try_into().ok()?));
-        let len = u16::from_be_bytes(take(&mut bytes, 2)?.try_into().ok()?);
-        let dir_name = std::str::from_utf8(take(&mut bytes, usize::from(len))?).ok()?;
-        let base = Offset(i64::from_be_bytes(take(&mut bytes, 8)?.try_into().ok()?));
-        let position = read_u64(take(&mut bytes, 8)?, 0);
-        let len = u32::from_be_bytes(take(&mut bytes, 4)?.try_into().ok()?);
-        let data = take(&mut bytes, len as usize)?;
+        let kind = take_bytes(&mut bytes, 1)?[0];
+        let topic_id = Uuid(u128::from_be_bytes(take_bytes(&mut bytes, 16)?.try_into().ok()?));
+        let len = u16::from_be_bytes(take_bytes(&mut bytes, 2)?.try_into().ok()?);
+        let dir_name = std::str::from_utf8(take_bytes(&mut bytes, usize::from(len))?).ok()?;
+        let base = Offset(i64::from_be_bytes(take_bytes(&mut bytes, 8)?.try_into().ok()?));
+        let position = read_u64(take_bytes(&mut bytes, 8)?, 0);
+        let len = u32::from_be_bytes(take_bytes(&mut bytes, 4)?.try_into().ok()?);
+        let data = take_bytes(&mut bytes, len as usize)?;
         let change = match kind {
-            BYTES => Change::Bytes(data),
-            KIND_TRUNCATION => Change::Truncation,
-            KIND_PREV_BLOCK_COUNT => Change::PrevBlockCount,
+            KIND_DATA => RecordOperation::Bytes(data),
+            KIND_TRUNCATION => RecordOperation::Truncation,
+            KIND_PREV_BLOCK_COUNT => RecordOperation::PrevBlockCount,
             _ => return None,
         };
         records.push(Record { topic_id, dir_name, base, position, change });

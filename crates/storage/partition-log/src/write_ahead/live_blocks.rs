@@ -9,8 +9,8 @@
 //! - A generation with fewer blocks than the next generation records.
 //! - Blocks without a valid control slot.
 
-use super::block::{self, Change, WalControlRecord};
-use super::{ALIGN, FIRST_AREA_POSITION};
+use super::block::{self, RecordOperation, WalControlRecord};
+use super::{ALIGNMENT_BYTES, FIRST_AREA_POSITION};
 use crate::error::LogError;
 use std::path::Path;
 
@@ -33,8 +33,8 @@ impl LiveBlocks<'_> {
     /// Returns the previous generation's block count, as recorded in the first block.
     fn prev_block_count(&self) -> Option<u64> {
         let (_, first) = self.blocks.first()?;
-        let first = block::records(first)?.into_iter().next()?;
-        (first.change == Change::PrevBlockCount).then_some(first.position)
+        let first = block::parse_records(first)?.into_iter().next()?;
+        (first.change == RecordOperation::PrevBlockCount).then_some(first.position)
     }
 }
 
@@ -77,8 +77,9 @@ fn scan_area(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveB
     if generation < live_from {
         return run;
     }
-    while let Some((body, len)) =
-        area.get(run.end - area_at..).and_then(|rest| block::read(rest, generation, run.blocks.len() as u64, verify))
+    while let Some((body, len)) = area
+        .get(run.end - area_at..)
+        .and_then(|rest| block::parse_block(rest, generation, run.blocks.len() as u64, verify))
     {
         run.blocks.push((run.end, body));
         run.end += len;
@@ -96,14 +97,14 @@ fn check_no_later_block(
     live_from: u64,
 ) -> Result<(), LogError> {
     let mut torn = 0;
-    for at in (run.end - area_at..area.len()).step_by(ALIGN as usize) {
+    for at in (run.end - area_at..area.len()).step_by(ALIGNMENT_BYTES as usize) {
         let rest = &area[at..];
         let Some((generation, number)) = block::peek_header(rest).filter(|(generation, _)| *generation >= live_from)
         else {
             continue;
         };
         torn += 1;
-        if block::read(rest, generation, number, true).is_some() {
+        if block::parse_block(rest, generation, number, true).is_some() {
             let (count, later) = (run.blocks.len(), area_at + at);
             let reason = format!("block {count} is corrupt, but a later block at byte {later} is intact");
             return Err(corruption_error(file, run.end, &reason));

@@ -5,14 +5,14 @@
 //! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `restore` detects
 //! this.
 
-use super::block::{self, Change};
+use super::block::{self, RecordOperation};
 use super::live_blocks::{self, LiveBlocks, corruption_error};
 use super::restore::{RestoreOutcome, RestoreTarget};
-use super::{WRITE_AHEAD_FILE, remove};
+use super::{WRITE_AHEAD_FILE, remove_wal_file};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
-use crate::topic_id::{Owner, owner_allowing_corruption};
+use crate::topic_id::{Owner, read_owner_allowing_corruption};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub const STALE_WAL_FILE: &str = "thalweg.wal.stale";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalReplayStats {
     /// Number of blocks read.
-    pub blocks: u64,
+    pub block_count: u64,
     /// Number of bytes written to segments.
     pub bytes: u64,
     /// Number of segments replayed.
@@ -36,7 +36,7 @@ pub struct WalReplayStats {
 }
 
 /// The writes to replay, by directory and topic ID, then by segment, in write order.
-type Plan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>>;
+type ReplayPlan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>>;
 
 /// Replays the write-ahead file of log directory `root` into its segments, syncs them and removes the file. Call this
 /// after an unclean shutdown.
@@ -64,10 +64,10 @@ pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result
     evict_from_cache(disk, &file)?;
     let bytes = disk.read(&file).map_err(DiskError::context("read", &file))?.unwrap_or_default();
     let mut replayed = WalReplayStats::default();
-    let mut all = Plan::new();
+    let mut all = ReplayPlan::new();
     for run in live_blocks::find_live_blocks(&file, &bytes, verify)? {
-        replayed.blocks += run.blocks.len() as u64;
-        plan(&file, &run, verify, &mut all)?;
+        replayed.block_count += run.blocks.len() as u64;
+        add_blocks_to_plan(&file, &run, verify, &mut all)?;
     }
     let log_dir = Arc::from(root);
     for ((dir, topic_id), segments) in &all {
@@ -82,15 +82,20 @@ pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result
         disk.rename(&file, &stale_path).map_err(DiskError::context("rename", &file))?;
         disk.sync_dir(root).map_err(DiskError::context("sync", root))?;
     } else {
-        remove(disk, root)?;
+        remove_wal_file(disk, root)?;
     }
     Ok(replayed)
 }
 
 /// Adds the records from one area's live blocks to the replay `plan`, in the order in which they were written.
-fn plan<'a>(file: &Path, run: &LiveBlocks<'a>, verify: bool, plan: &mut Plan<'a>) -> Result<(), LogError> {
+fn add_blocks_to_plan<'a>(
+    file: &Path,
+    run: &LiveBlocks<'a>,
+    verify: bool,
+    plan: &mut ReplayPlan<'a>,
+) -> Result<(), LogError> {
     for (at, body) in &run.blocks {
-        let records = block::records(body);
+        let records = block::parse_records(body);
         if records.is_none() && !verify {
             break;
         }
@@ -99,9 +104,9 @@ fn plan<'a>(file: &Path, run: &LiveBlocks<'a>, verify: bool, plan: &mut Plan<'a>
         {
             let segments = plan.entry((record.dir_name, record.topic_id)).or_default();
             match record.change {
-                Change::Bytes(data) => segments.entry(record.base).or_default().push((record.position, data)),
-                Change::Truncation => apply_truncation(segments, record.base, record.position),
-                Change::PrevBlockCount => {}
+                RecordOperation::Bytes(data) => segments.entry(record.base).or_default().push((record.position, data)),
+                RecordOperation::Truncation => apply_truncation(segments, record.base, record.position),
+                RecordOperation::PrevBlockCount => {}
             }
         }
     }
@@ -127,13 +132,13 @@ fn restore_writes(
     replayed: &mut WalReplayStats,
 ) -> Result<(), LogError> {
     let path = dir.path();
-    match owner_allowing_corruption(disk, &path, topic_id)? {
+    match read_owner_allowing_corruption(disk, &path, topic_id)? {
         Owner::Expected => {}
         // Skip this directory. Either its creation never completed, so none of its records were acknowledged, or it now
         // belongs to another topic.
         Owner::Unassigned | Owner::OtherTopic(_) => return Ok(()),
     }
-    let names = disk.list(&path).map_err(DiskError::context("list", &path))?;
+    let names = disk.list_entries(&path).map_err(DiskError::context("list", &path))?;
     let bases: Vec<Offset> = names
         .iter()
         .filter_map(|entry| crate::file_names::parse_file_name(&entry.name).filter(|(_, suffix)| *suffix == "log"))
@@ -148,7 +153,7 @@ fn restore_writes(
             match outcome? {
                 RestoreOutcome::Written(bytes) => replayed.bytes += bytes,
                 RestoreOutcome::Rejected(reason) => {
-                    let log = dir.file(*base, "log");
+                    let log = dir.segment_file_path(*base, "log");
                     replayed.skipped_segments.push(format!("{}: {reason}", log.display()));
                     break;
                 }

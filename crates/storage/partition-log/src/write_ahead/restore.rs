@@ -14,7 +14,7 @@
 //!
 //! The other program's records were acknowledged more recently, so they are kept.
 
-use crate::batch_scan::{BadBatch, ScanBuffer};
+use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry};
@@ -65,7 +65,7 @@ impl<'d> RestoreTarget<'d> {
         base: Offset,
         next_base: Option<Offset>,
     ) -> Result<Self, LogError> {
-        let log = dir.file(base, "log");
+        let log = dir.segment_file_path(base, "log");
         let file = disk.open(&log, OpenMode::Write).map_err(DiskError::context("open", &log))?;
         // Drop the file from the page cache so that the checks see what is really on disk. After a failed sync, the
         // cache can hold data that never reached the device.
@@ -113,7 +113,7 @@ impl<'d> RestoreTarget<'d> {
 
     /// Follows the batch headers up to `position`.
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
-        let mut segment = Segment::listed(self.base, self.len);
+        let mut segment = Segment::from_dir_listing(self.base, self.len);
         if self.known_boundary.0 > position {
             self.known_boundary = (0, self.base);
         }
@@ -121,7 +121,7 @@ impl<'d> RestoreTarget<'d> {
             self.known_boundary = self.indexed_batch_before(&mut segment, position)?;
         }
         let (mut at, mut offset) = self.known_boundary;
-        let walked = segment.scan(self.disk, &self.dir, at, |header| {
+        let walked = segment.scan_for_batch(self.disk, &self.dir, at, |header| {
             if at >= position || header.base_offset < offset {
                 return true;
             }
@@ -152,13 +152,13 @@ impl<'d> RestoreTarget<'d> {
     /// segment.
     fn indexed_batch_before(&self, segment: &mut Segment, position: u64) -> Result<(u64, Offset), LogError> {
         let start = (0, self.base);
-        let index = self.dir.file(self.base, "index");
+        let index = self.dir.segment_file_path(self.base, "index");
         let Some(bytes) = self.disk.read(&index).map_err(DiskError::context("read", &index))? else { return Ok(start) };
         let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
         let before = Index::load_while(self.disk, &index, bytes.len() as u64, |entry| position_of(entry) < position)?;
         let Some(entry) = before.last() else { return Ok(start) };
         let offset = segment.absolute_offset(entry.relative_offset);
-        let found = segment.scan(self.disk, &self.dir, position_of(entry), |_| true);
+        let found = segment.scan_for_batch(self.disk, &self.dir, position_of(entry), |_| true);
         match found {
             Err(ReadError::Disk(error)) => Err(error.into()),
             Ok(Some(found)) if found.header.last_offset() == offset => Ok((found.position, found.header.base_offset)),
@@ -196,11 +196,11 @@ impl<'d> RestoreTarget<'d> {
             if at >= self.len {
                 break;
             }
-            let header = match window.batch(self.file.as_ref(), &self.log, at, self.len) {
+            let header = match window.read_batch(self.file.as_ref(), &self.log, at, self.len) {
                 Ok(header) => header,
-                Err(BadBatch::Disk(error)) => return Err(error.into()),
+                Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
                 // The batch was only partially written, so no record after it can be read.
-                Err(BadBatch::Bytes(_)) => break,
+                Err(InvalidBatchReason::Bytes(_)) => break,
             };
             // A base offset that is too low also indicates a partial write, even if the CRC is valid. The CRC does not
             // cover the base offset, and a sector boundary can fall right after that field.

@@ -4,7 +4,10 @@ mod model;
 
 use super::{FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
-use crate::{Committed, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, commit, replay};
+use crate::{
+    CommitMethod, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, commit_pending_syncs,
+    replay,
+};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const TEST_AREA_BYTES: u64 = 128 << 10;
 
-fn options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -> LogOptions {
+fn log_options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -> LogOptions {
     let config = LogConfig {
         segment_bytes: 2_000,
         index_interval_bytes: 200,
@@ -31,7 +34,7 @@ fn options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -> Lo
 }
 
 /// Returns a batch of records with ascending values, starting at `first`.
-fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
+fn build_batch(first: i64, count: i64, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for i in first..first + count {
         let value = format!("{i:0>size$}");
@@ -45,7 +48,7 @@ fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
 }
 
 /// Returns all record values from the log start offset.
-fn values(log: &mut Log) -> Vec<i64> {
+fn read_values(log: &mut Log) -> Vec<i64> {
     let (mut at, mut found) = (log.log_start(), Vec::new());
     while at < log.log_end() {
         let slice = log.read(at, log.log_end(), 1 << 20, true).unwrap();
@@ -65,7 +68,7 @@ fn values(log: &mut Log) -> Vec<i64> {
 }
 
 /// Creates `count` logs with durable directories and a shared write-ahead file.
-fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
+fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
     let root = Path::new("/d");
     disk.create_dir(root).unwrap();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -73,7 +76,7 @@ fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
         Arc::new(WriteAheadLog::with_area_bytes(Arc::clone(&shared), root, &mut SeededRng::new(7), TEST_AREA_BYTES));
     let open = |at: usize| {
         let mut log =
-            Log::create(Arc::clone(&shared), options(root.join(format!("t-{at}")), Offset::ZERO, false)).unwrap();
+            Log::create(Arc::clone(&shared), log_options(root.join(format!("t-{at}")), Offset::ZERO, false)).unwrap();
         log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
         log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
         log
@@ -84,10 +87,10 @@ fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
     (write_ahead, logs)
 }
 
-fn append(logs: &mut [Log], size: usize) {
+fn append_to_each_log(logs: &mut [Log], size: usize) {
     for log in logs {
-        let bytes = batch(log.log_end().0, 1, size);
-        log.append(Timestamp(1_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+        let bytes = build_batch(log.log_end().0, 1, size);
+        log.append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     }
 }
 
@@ -99,32 +102,32 @@ fn commit_logs(
     disk: &FaultyMemDisk,
     write_ahead: &WriteAheadLog,
     logs: &mut [Log],
-) -> Result<Committed, crate::DiskError> {
-    commit(disk, Path::new("/d"), Some(write_ahead), &pending_syncs(logs))
+) -> Result<CommitMethod, crate::DiskError> {
+    commit_pending_syncs(disk, Path::new("/d"), Some(write_ahead), &pending_syncs(logs))
 }
 
-fn file(disk: &FaultyMemDisk) -> Vec<u8> {
+fn read_wal_file(disk: &FaultyMemDisk) -> Vec<u8> {
     disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().unwrap()
 }
 
 #[test]
 fn commit_of_many_dirty_segments_needs_only_one_sync() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 20);
-    append(&mut logs, 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
-    append(&mut logs, 10);
-    let before = disk.operations();
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
-    assert_eq!(disk.operations() - before, 2, "one write and one sync");
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::NothingToSync);
-    append(&mut logs[..2], 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::Files);
-    append(&mut logs, 1_500);
-    append(&mut logs[..1], 60_000);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 20);
+    append_to_each_log(&mut logs, 10);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+    append_to_each_log(&mut logs, 10);
+    let before = disk.operation_count();
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+    assert_eq!(disk.operation_count() - before, 2, "one write and one sync");
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::NothingToSync);
+    append_to_each_log(&mut logs[..2], 10);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::Files);
+    append_to_each_log(&mut logs, 1_500);
+    append_to_each_log(&mut logs[..1], 60_000);
     assert_eq!(
         commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
-        Committed::FileSystemSynced,
+        CommitMethod::FileSystemSynced,
         "a large commit should not be written twice"
     );
 }
@@ -132,39 +135,39 @@ fn commit_of_many_dirty_segments_needs_only_one_sync() {
 #[test]
 fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 1);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 1);
     let mut now = types::Monotonic::default();
     let mut round_after = |millis, size| {
         now = now.plus_millis(millis);
         write_ahead.on_commit_start(now);
-        append(&mut logs, size);
+        append_to_each_log(&mut logs, size);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap()
     };
-    assert!((0..40).all(|_| round_after(10, 10) == Committed::Files));
-    let close: Vec<Committed> = (0..20).map(|_| round_after(1, 10)).collect();
-    assert_eq!((close[0], close[19]), (Committed::Files, Committed::WalSynced));
-    assert_eq!(round_after(1, 65_000), Committed::Files, "a large commit should not be written twice");
-    assert_eq!(round_after(10, 10), Committed::Files);
+    assert!((0..40).all(|_| round_after(10, 10) == CommitMethod::Files));
+    let close: Vec<CommitMethod> = (0..20).map(|_| round_after(1, 10)).collect();
+    assert_eq!((close[0], close[19]), (CommitMethod::Files, CommitMethod::WalSynced));
+    assert_eq!(round_after(1, 65_000), CommitMethod::Files, "a large commit should not be written twice");
+    assert_eq!(round_after(10, 10), CommitMethod::Files);
 }
 
 #[test]
 fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
-        append(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WalSynced);
+        append_to_each_log(&mut logs, 200);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != CommitMethod::WalSynced);
         if write_ahead.should_retire() {
             retired += usize::from(write_ahead.retire_area().unwrap());
         }
     }
     assert_eq!(passed_by, 0, "every commit should fit in the write-ahead file");
     assert!(retired > 5);
-    assert!(file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
+    assert!(read_wal_file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
     for _ in 0..100 {
-        append(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WalSynced);
+        append_to_each_log(&mut logs, 200);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != CommitMethod::WalSynced);
     }
     assert!(passed_by > 0, "a full write-ahead file that is never retired should be bypassed");
     assert!(write_ahead.retire_area().unwrap() && write_ahead.is_empty());
@@ -176,26 +179,30 @@ fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
 fn failed_write_ahead_sync_is_not_retried() {
     for fault in [DiskFault::Sync, DiskFault::Write, DiskFault::ShortWrite] {
         let disk = FaultyMemDisk::new(1);
-        let (write_ahead, mut logs) = logs(&disk, 5);
-        append(&mut logs, 10);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
+        append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-        append(&mut logs, 10);
+        append_to_each_log(&mut logs, 10);
         disk.inject(fault, 0);
         let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
         assert!(error.path.ends_with(WRITE_AHEAD_FILE), "{error}");
-        append(&mut logs, 10);
-        let before = disk.operations();
+        append_to_each_log(&mut logs, 10);
+        let before = disk.operation_count();
         assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err());
         assert!(write_ahead.retire_area().is_err() && write_ahead.remove().is_err());
-        assert_eq!(disk.operations(), before, "a failed sync must not be retried, because it would falsely succeed");
+        assert_eq!(
+            disk.operation_count(),
+            before,
+            "a failed sync must not be retried, because it would falsely succeed"
+        );
     }
 }
 
 #[test]
 fn commit_fails_with_storage_full_when_disk_is_full() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
-    append(&mut logs, 10);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
+    append_to_each_log(&mut logs, 10);
     disk.limit_free_space(Some(1_000));
     let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
     assert_eq!(error.source.kind(), std::io::ErrorKind::StorageFull);
@@ -204,14 +211,14 @@ fn commit_fails_with_storage_full_when_disk_is_full() {
 #[test]
 fn corrupt_block_is_reported_unless_it_is_the_last() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     for _ in 0..3 {
-        append(&mut logs, 10);
+        append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     }
     drop(logs);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    let intact = file(&disk);
+    let intact = read_wal_file(&disk);
     for block in 0..3 {
         for at in [0, 9, 20, 25, 29, 40, 300] {
             let mut bad = intact.clone();
@@ -220,7 +227,7 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
             disk.overwrite(&path, &bad);
             match replay(&disk, Path::new("/d")) {
                 Err(LogError::Corrupt { .. }) => assert!(block < 2, "block {block} byte {at}"),
-                Ok(replayed) => assert_eq!((block, replayed.blocks), (2, 2), "byte {at}"),
+                Ok(replayed) => assert_eq!((block, replayed.block_count), (2, 2), "byte {at}"),
                 Err(error) => panic!("{error}"),
             }
         }
@@ -231,39 +238,39 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
 /// returns the first record value of a log.
 fn first_value_after_a_torn_block(verify: bool) -> i64 {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
     // Skip past the first generation of blocks. Its first block has no record for a previous generation, so its layout
     // differs from that of later ones.
     for _ in 0..2 {
-        append(&mut logs[..4], 300);
+        append_to_each_log(&mut logs[..4], 300);
         commit_logs(&disk, &write_ahead, &mut logs[..4]).unwrap();
         write_ahead.retire_area().unwrap();
     }
-    append(&mut logs, 300);
+    append_to_each_log(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-    let old = file(&disk);
+    let old = read_wal_file(&disk);
     write_ahead.retire_area().unwrap();
     // Truncate the last log and replace its first record.
     logs[4].truncate_to(Offset::ZERO).unwrap();
-    let bytes = batch(7, 1, 300);
-    logs[4].append(Timestamp(1_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
-    append(&mut logs[..4], 300);
+    let bytes = build_batch(7, 1, 300);
+    logs[4].append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+    append_to_each_log(&mut logs[..4], 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     write_ahead.retire_area().unwrap();
-    append(&mut logs, 300);
+    append_to_each_log(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     // Simulate a power loss during the last, unacknowledged commit round: only the block's first sector was written,
     // and the rest still holds the older block's bytes.
-    let mut torn = file(&disk);
+    let mut torn = read_wal_file(&disk);
     let from = FIRST_AREA_POSITION as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
     disk.overwrite(&path, &torn);
     drop(logs);
     super::replay::replay_inner(&disk, Path::new("/d"), verify).unwrap();
     let dir = Path::new("/d").join("t-4");
-    let (mut log, _) = Log::open(Arc::new(disk), options(dir, Offset::ZERO, false)).unwrap();
-    values(&mut log)[0]
+    let (mut log, _) = Log::open(Arc::new(disk), log_options(dir, Offset::ZERO, false)).unwrap();
+    read_values(&mut log)[0]
 }
 
 #[test]
@@ -275,11 +282,11 @@ fn checksum_prevents_replay_of_stale_records_from_partially_written_block() {
 #[test]
 fn replay_does_not_panic_on_arbitrary_bytes() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 4);
-    append(&mut logs, 100);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
+    append_to_each_log(&mut logs, 100);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     drop(logs);
-    let intact = file(&disk);
+    let intact = read_wal_file(&disk);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
     let mut rng = SeededRng::new(3);
     for _ in 0..500 {
@@ -298,10 +305,10 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
 fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
     for seed in 0..50 {
         let disk = FaultyMemDisk::new(seed);
-        let (write_ahead, mut logs) = logs(&disk, 5);
-        append(&mut logs, 10);
-        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
-        append(&mut logs[..1], 10);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
+        append_to_each_log(&mut logs, 10);
+        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), CommitMethod::WalSynced);
+        append_to_each_log(&mut logs[..1], 10);
         disk.inject(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
         // Retiring the area must fail too. It would reopen and sync the segments, and that sync would succeed even
@@ -312,7 +319,7 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
         let after = disk.crash();
         replay(&after, Path::new("/d")).unwrap();
         let dir = Path::new("/d").join("t-0");
-        let (log, _) = Log::open(Arc::new(after), options(dir, Offset::ZERO, false)).unwrap();
+        let (log, _) = Log::open(Arc::new(after), log_options(dir, Offset::ZERO, false)).unwrap();
         assert!(log.log_end() >= Offset(1), "seed {seed}: acknowledged records were lost");
     }
 }
@@ -320,8 +327,8 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
 #[test]
 fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 1);
-    append(&mut logs, 10);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 1);
+    append_to_each_log(&mut logs, 10);
     let error = crate::DiskError::context("sync", Path::new("/d"))(std::io::Error::other("input/output error"));
     let done = write_ahead.run_commit(|| {
         write_ahead.mark_failed(&error);
@@ -334,12 +341,12 @@ fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
 /// Commits one more record through the write-ahead file, simulates a power loss, and returns whether the first log is
 /// intact.
 fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
-    append(logs, 33);
-    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WalSynced);
-    let (confirmed, left) = (values(&mut logs[0]), disk.crash());
+    append_to_each_log(logs, 33);
+    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), CommitMethod::WalSynced);
+    let (confirmed, left) = (read_values(&mut logs[0]), disk.crash());
     let is_complete = replay(&left, Path::new("/d")).unwrap().skipped_segments.is_empty();
-    let (mut log, _) = Log::open(Arc::new(left), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
-    is_complete && values(&mut log) == confirmed
+    let (mut log, _) = Log::open(Arc::new(left), log_options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+    is_complete && read_values(&mut log) == confirmed
 }
 
 /// After the log is truncated and appended to again, the byte range of the earlier pending sync falls in the middle of
@@ -348,16 +355,16 @@ fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: 
 fn pending_sync_from_before_truncation_does_not_hide_later_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        let (write_ahead, mut logs) = logs(&disk, 4);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
         for _ in 0..2 {
-            append(&mut logs, 10);
+            append_to_each_log(&mut logs, 10);
             commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         }
-        append(&mut logs, 10);
+        append_to_each_log(&mut logs, 10);
         let old = pending_syncs(&mut logs);
         logs[0].truncate_to(Offset(1)).unwrap();
-        append(&mut logs, 300);
-        commit(&disk, Path::new("/d"), Some(&write_ahead), &old).unwrap();
+        append_to_each_log(&mut logs, 300);
+        commit_pending_syncs(&disk, Path::new("/d"), Some(&write_ahead), &old).unwrap();
         assert!(survives_power_loss(&disk, &write_ahead, &mut logs), "seed {seed}");
     }
 }
@@ -369,15 +376,15 @@ fn pending_sync_from_before_truncation_does_not_hide_later_records() {
 fn replay_does_not_restore_old_records_into_recreated_log() {
     let survives = |seed, records_truncation| {
         let disk = FaultyMemDisk::new(seed);
-        let (write_ahead, mut logs) = logs(&disk, 4);
-        append(&mut logs, 10);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
+        append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         disk.rename(Path::new("/d/t-0"), Path::new("/d/gone")).unwrap();
         if records_truncation {
             let key = crate::WriteAheadKey { dir_name: "t-0".into(), topic_id: Uuid(1) };
             write_ahead.record_truncation(&key, Offset::ZERO, 0).unwrap();
         }
-        logs[0] = Log::create(Arc::new(disk.clone()), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+        logs[0] = Log::create(Arc::new(disk.clone()), log_options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
         logs[0].write_topic_id(Uuid(1)).unwrap();
         logs[0].attach_wal(Arc::clone(&write_ahead), Uuid(1));
         disk.sync_filesystem(Path::new("/d")).unwrap();

@@ -72,7 +72,7 @@ impl ChunkIndex {
 
     /// Returns a chunk's byte range in the object.
     #[must_use]
-    pub fn stored(&self, chunk: u64) -> Range<u64> {
+    pub fn stored_range(&self, chunk: u64) -> Range<u64> {
         match &self.stored {
             StoredChunkSizes::Fixed { chunk_bytes, last_chunk_bytes } => {
                 let start = chunk.saturating_mul(*chunk_bytes);

@@ -40,7 +40,7 @@ pub struct Encryption {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Json {
+struct ManifestJson {
     version: String,
     chunk_index: JsonChunkIndex,
     segment_indexes: JsonIndexes,
@@ -102,12 +102,12 @@ impl Manifest {
     #[must_use]
     pub fn new(tp: &TopicIdPartition, segment: &RemoteSegment, chunks: ChunkIndex, indexes: IndexRanges) -> Manifest {
         let is_compressed = matches!(chunks.stored, StoredChunkSizes::Variable(_));
-        Manifest { chunks, indexes, is_compressed, encryption: None, metadata: described(tp, segment) }
+        Manifest { chunks, indexes, is_compressed, encryption: None, metadata: segment_metadata_json(tp, segment) }
     }
 
     /// Returns the byte range of an index in its object, or `None` if the segment has no such index.
     #[must_use]
-    pub fn index(&self, kind: IndexKind) -> Option<Range<u64>> {
+    pub fn index_range(&self, kind: IndexKind) -> Option<Range<u64>> {
         self.indexes.range_of(kind)
     }
 
@@ -134,7 +134,7 @@ impl Manifest {
             },
         };
         let IndexRanges { offsets, timestamp_index, producers, epochs, aborted } = self.indexes.clone();
-        let json = Json {
+        let json = ManifestJson {
             version: "1".to_owned(),
             chunk_index,
             segment_indexes: JsonIndexes {
@@ -158,7 +158,7 @@ impl Manifest {
     /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
     pub fn from_json(text: &[u8]) -> Result<Manifest, ObjectDecodeError> {
         let invalid = |reason: String| ObjectDecodeError::Manifest(reason);
-        let json: Json = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
+        let json: ManifestJson = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         if json.version != "1" {
             return Err(invalid(format!("unsupported version {}; expected 1", json.version)));
         }
@@ -171,7 +171,7 @@ impl Manifest {
             epochs: leader_epoch.into(),
             aborted: transaction.map(Into::into),
         };
-        let Json { compression: is_compressed, encryption, remote_log_segment_metadata: metadata, .. } = json;
+        let ManifestJson { compression: is_compressed, encryption, remote_log_segment_metadata: metadata, .. } = json;
         Ok(Manifest { chunks, indexes, is_compressed, encryption, metadata })
     }
 }
@@ -276,7 +276,7 @@ fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
     Some(ends.collect())
 }
 
-fn described(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
+fn segment_metadata_json(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
     let epochs: serde_json::Map<String, Value> =
         segment.epochs.iter().map(|(epoch, offset)| (epoch.0.to_string(), json!(offset.0))).collect();
     json!({

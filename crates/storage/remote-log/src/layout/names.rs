@@ -8,8 +8,8 @@ use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
 
 /// Tag of the custom metadata field that holds the object key prefix. Tag 0 is taken, because Aiven's tiered storage
 /// plugin uses it for the segment's stored size.
-const PREFIX: u32 = 1;
-const KEY: u32 = 2;
+const PREFIX_FIELD_TAG: u32 = 1;
+const KEY_FIELD_TAG: u32 = 2;
 
 /// The custom metadata fields that determine a segment's object keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,16 +24,16 @@ impl ObjectKeyFields {
     /// Parses the segment's custom metadata. If it is missing or was written by a plugin other than Aiven's, no
     /// overrides are returned, and the object keys are derived from the segment metadata.
     fn from_segment(segment: &RemoteSegment) -> ObjectKeyFields {
-        segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::read(bytes).ok()).unwrap_or_default()
+        segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::decode(bytes).ok()).unwrap_or_default()
     }
 
-    fn read(bytes: &[u8]) -> Result<ObjectKeyFields, DecodeError> {
+    fn decode(bytes: &[u8]) -> Result<ObjectKeyFields, DecodeError> {
         let mut named = ObjectKeyFields::default();
         let mut reader = Reader::new(bytes);
         reader.tagged(&mut UnknownTags::default(), |reader, tag| {
             let field = match tag {
-                PREFIX => &mut named.prefix,
-                KEY => &mut named.key,
+                PREFIX_FIELD_TAG => &mut named.prefix,
+                KEY_FIELD_TAG => &mut named.key,
                 _ => return Ok(false),
             };
             *field = Some(reader.string(true)?.into_owned());
@@ -42,8 +42,8 @@ impl ObjectKeyFields {
         Ok(named)
     }
 
-    fn write(&self) -> Box<[u8]> {
-        let fields: Vec<(u32, &String)> = [(PREFIX, &self.prefix), (KEY, &self.key)]
+    fn encode(&self) -> Box<[u8]> {
+        let fields: Vec<(u32, &String)> = [(PREFIX_FIELD_TAG, &self.prefix), (KEY_FIELD_TAG, &self.key)]
             .into_iter()
             .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
             .collect();
@@ -72,7 +72,7 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);
-    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.write()
+    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.encode()
 }
 
 fn key_stem(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition, segment: &RemoteSegment) -> String {
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn custom_metadata_written_by_aiven_plugin_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
-        assert_eq!(ObjectKeyFields::read(&bytes), Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()) }));
+        assert_eq!(ObjectKeyFields::decode(&bytes), Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()) }));
     }
 
     #[test]

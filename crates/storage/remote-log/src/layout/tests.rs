@@ -8,7 +8,7 @@ macro_rules! vector {
     };
 }
 
-const SEGMENT: &[u8] = vector!("source/segment.log");
+const SEGMENT_CONTENTS: &[u8] = vector!("source/segment.log");
 
 /// Returns the segment that the test vectors contain.
 fn golden_segment() -> (TopicIdPartition, RemoteSegment) {
@@ -43,7 +43,7 @@ fn indexes() -> Indexes {
     }
 }
 
-fn json(text: &[u8]) -> serde_json::Value {
+fn parse_json(text: &[u8]) -> serde_json::Value {
     serde_json::from_slice(text).unwrap()
 }
 
@@ -63,11 +63,11 @@ fn manifests_and_indexes_match_aiven_plugin() {
         [(1024, &vector!("plain/segment.rsm-manifest")[..]), (4 << 20, vector!("one-chunk/segment.rsm-manifest"))]
     {
         let manifest = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(chunk_bytes, 3044, 0), ranges.clone());
-        assert_eq!(json(&manifest.to_json()), json(expected));
+        assert_eq!(parse_json(&manifest.to_json()), parse_json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
     }
     let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().join().1);
-    let written = json(&none.to_json());
+    let written = parse_json(&none.to_json());
     assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plugin requires the field");
     assert!(written.get("encryption").is_none());
 }
@@ -76,7 +76,7 @@ fn manifests_and_indexes_match_aiven_plugin() {
 fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
     let mut file = Vec::new();
     for chunk in 0..manifest.chunks.count() {
-        let stored = manifest.chunks.stored(chunk);
+        let stored = manifest.chunks.stored_range(chunk);
         let stored = &object[stored.start as usize..stored.end as usize];
         let part = manifest.chunks.original_range(chunk);
         assert_eq!(part.start, file.len() as u64);
@@ -91,23 +91,24 @@ fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
 #[test]
 fn chunks_written_by_aiven_plugin_decode_to_original_segment() {
     let plain = Manifest::from_json(vector!("plain/segment.rsm-manifest")).unwrap();
-    assert_eq!(decode_chunks(&plain, vector!("plain/segment.log")), SEGMENT);
+    assert_eq!(decode_chunks(&plain, vector!("plain/segment.log")), SEGMENT_CONTENTS);
     let packed = Manifest::from_json(vector!("zstd/segment.rsm-manifest")).unwrap();
-    assert_eq!(decode_chunks(&packed, vector!("zstd/segment.log")), SEGMENT);
-    assert_eq!(packed.index(IndexKind::Offsets), Some(0..64));
+    assert_eq!(decode_chunks(&packed, vector!("zstd/segment.log")), SEGMENT_CONTENTS);
+    assert_eq!(packed.index_range(IndexKind::Offsets), Some(0..64));
 }
 
 #[test]
 fn compressed_chunks_and_sizes_round_trip() {
     let (tp, segment) = golden_segment();
     for chunk_bytes in [100, 1024, 3044, 3045] {
-        let sealed: Vec<Vec<u8>> = SEGMENT.chunks(chunk_bytes).map(|chunk| compress_chunk(chunk).unwrap()).collect();
+        let sealed: Vec<Vec<u8>> =
+            SEGMENT_CONTENTS.chunks(chunk_bytes).map(|chunk| compress_chunk(chunk).unwrap()).collect();
         let sizes: Vec<u32> = sealed.iter().map(|chunk| chunk.len() as u32).collect();
         let chunks = ChunkIndex::variable_size(chunk_bytes as u64, 3044, &sizes);
         let manifest = Manifest::new(&tp, &segment, chunks, indexes().join().1);
         let read = Manifest::from_json(&manifest.to_json()).unwrap();
         assert_eq!(read, manifest);
-        assert_eq!(decode_chunks(&read, &sealed.concat()), SEGMENT);
+        assert_eq!(decode_chunks(&read, &sealed.concat()), SEGMENT_CONTENTS);
     }
 }
 

@@ -1,5 +1,5 @@
-use super::{LocalLog, LocalSegment, Plan, TieringPolicy, plan};
-use crate::remote_log::tests::{change, epoch_history, segment, uploaded_log};
+use super::{LocalLog, LocalSegment, TieringPlan, TieringPolicy, plan_tiering};
+use crate::remote_log::tests::{epoch_history, segment, state_change_event, uploaded_log};
 use crate::{Event, RemoteLog, SegmentState};
 use types::{NodeId, Offset, Timestamp, Uuid};
 
@@ -14,7 +14,7 @@ const RETAIN_ALL: TieringPolicy = TieringPolicy {
 };
 
 /// Returns a log whose closed segments each have 100 bytes and ten records, with offsets as timestamps.
-fn local(log_start: i64, firsts: &[i64]) -> LocalLog {
+fn local_log(log_start: i64, firsts: &[i64]) -> LocalLog {
     let segment_at = |first: &i64| LocalSegment {
         first_offset: Offset(*first),
         last_offset: Offset(first + 9),
@@ -34,19 +34,22 @@ fn ten_record_segments(ids_and_firsts: &[(u128, i64)]) -> RemoteLog {
     uploaded_log(ids_and_firsts.iter().map(|(id, first)| segment(*id, (*first, first + 9), &[(0, *first)])))
 }
 
-fn run_plan(now: i64, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
-    plan(Timestamp(now), LOCAL_NODE, policy, local, remote)
+fn run_plan(now: i64, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> TieringPlan {
+    plan_tiering(Timestamp(now), LOCAL_NODE, policy, local, remote)
 }
 
 #[test]
 fn segments_are_uploaded_once_and_in_order() {
-    let log = local(0, &[0, 10, 20]);
+    let log = local_log(0, &[0, 10, 20]);
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &RemoteLog::default()).segment_to_upload, Some(log.segments[0]));
     assert_eq!(
         run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0)])).segment_to_upload,
         Some(log.segments[1])
     );
-    assert_eq!(run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0), (2, 10), (3, 20)])), Plan::default());
+    assert_eq!(
+        run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0), (2, 10), (3, 20)])),
+        TieringPlan::default()
+    );
     let disabled = TieringPolicy { copy_enabled: false, ..RETAIN_ALL };
     assert_eq!(run_plan(0, &disabled, &log, &RemoteLog::default()).segment_to_upload, None);
 }
@@ -54,7 +57,7 @@ fn segments_are_uploaded_once_and_in_order() {
 /// Tests the upload delay configs from KIP-1241.
 #[test]
 fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
-    let log = local(0, &[0, 10, 20]);
+    let log = local_log(0, &[0, 10, 20]);
     let copy = |now, copy_lag_ms, copy_lag_bytes| {
         run_plan(now, &TieringPolicy { copy_lag_ms, copy_lag_bytes, ..RETAIN_ALL }, &log, &RemoteLog::default())
             .segment_to_upload
@@ -70,15 +73,15 @@ fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
 fn retention_deletes_only_after_log_start_is_persisted() {
     let remote = ten_record_segments(&[(1, 0), (2, 10), (3, 20)]);
     let policy = TieringPolicy { retention_ms: 100, ..RETAIN_ALL };
-    let first = run_plan(115, &policy, &local(0, &[20, 30]), &remote);
+    let first = run_plan(115, &policy, &local_log(0, &[20, 30]), &remote);
     assert_eq!((first.log_start, &first.deletions[..]), (Offset(10), &[][..]));
-    let second = run_plan(115, &policy, &local(10, &[20, 30]), &remote);
+    let second = run_plan(115, &policy, &local_log(10, &[20, 30]), &remote);
     assert_eq!((second.log_start, &second.deletions[..]), (Offset(10), &[Uuid(1)][..]));
     // Size-based retention adds up remote and local bytes. A segment that is stored in both places is counted once.
     let by_size = TieringPolicy { retention_bytes: 250, ..RETAIN_ALL };
-    assert_eq!(run_plan(0, &by_size, &local(0, &[20, 30]), &remote).log_start, Offset(10));
+    assert_eq!(run_plan(0, &by_size, &local_log(0, &[20, 30]), &remote).log_start, Offset(10));
     assert_eq!(
-        run_plan(0, &TieringPolicy { delete_enabled: false, ..by_size }, &local(0, &[20, 30]), &remote).log_start,
+        run_plan(0, &TieringPolicy { delete_enabled: false, ..by_size }, &local_log(0, &[20, 30]), &remote).log_start,
         Offset(0)
     );
 }
@@ -88,7 +91,7 @@ fn retention_deletes_only_after_log_start_is_persisted() {
 #[test]
 fn expired_segment_is_not_uploaded() {
     let policy = TieringPolicy { retention_ms: 100, ..RETAIN_ALL };
-    let log = local(0, &[0, 10, 20]);
+    let log = local_log(0, &[0, 10, 20]);
     let plan = run_plan(125, &policy, &log, &RemoteLog::default());
     assert_eq!((plan.log_start, plan.segment_to_upload), (Offset(20), Some(log.segments[2])));
 }
@@ -99,11 +102,11 @@ fn expired_segment_is_not_uploaded() {
 fn partial_upload_is_deleted_only_after_another_segment_holds_its_records() {
     let mut remote = ten_record_segments(&[(1, 0)]);
     remote.apply(Event::SegmentAdded(segment(2, (10, 19), &[(0, 10)])));
-    let log = local(0, &[0, 10, 20]);
+    let log = local_log(0, &[0, 10, 20]);
     let plan = run_plan(0, &RETAIN_ALL, &log, &remote);
     assert_eq!((plan.segment_to_upload, &plan.deletions[..]), (Some(log.segments[1]), &[][..]));
     remote.apply(Event::SegmentAdded(segment(3, (10, 19), &[(0, 10)])));
-    remote.apply(change(3, SegmentState::CopyFinished));
+    remote.apply(state_change_event(3, SegmentState::CopyFinished));
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &remote).deletions, [Uuid(2)]);
     // If another node started the partial upload, it may still be in progress, so it is deleted only after the timeout.
     let of_another = |now| planned_deletions(NodeId(2), now, &log, &remote);
@@ -111,17 +114,17 @@ fn partial_upload_is_deleted_only_after_another_segment_holds_its_records() {
 }
 
 fn planned_deletions(me: NodeId, now: i64, log: &LocalLog, remote: &RemoteLog) -> Vec<Uuid> {
-    plan(Timestamp(now), me, &RETAIN_ALL, log, remote).deletions
+    plan_tiering(Timestamp(now), me, &RETAIN_ALL, log, remote).deletions
 }
 
 #[test]
 fn segment_in_delete_started_state_is_planned_for_deletion_again() {
     let mut remote = ten_record_segments(&[(1, 0), (2, 10)]);
-    remote.apply(change(2, SegmentState::DeleteStarted));
-    let log = local(0, &[0, 10]);
+    remote.apply(state_change_event(2, SegmentState::DeleteStarted));
+    let log = local_log(0, &[0, 10]);
     assert_eq!(
         run_plan(0, &RETAIN_ALL, &log, &remote),
-        Plan { log_start: Offset(0), deletions: vec![Uuid(2)], segment_to_upload: Some(log.segments[1]) }
+        TieringPlan { log_start: Offset(0), deletions: vec![Uuid(2)], segment_to_upload: Some(log.segments[1]) }
     );
 }
 
@@ -131,5 +134,8 @@ fn segment_in_delete_started_state_is_planned_for_deletion_again() {
 fn remote_segments_are_not_deleted_when_local_log_is_empty() {
     let remote = ten_record_segments(&[(1, 0), (2, 10)]);
     let empty = LocalLog::default();
-    assert_eq!(run_plan(i64::MAX, &TieringPolicy { retention_ms: 1, ..RETAIN_ALL }, &empty, &remote), Plan::default());
+    assert_eq!(
+        run_plan(i64::MAX, &TieringPolicy { retention_ms: 1, ..RETAIN_ALL }, &empty, &remote),
+        TieringPlan::default()
+    );
 }

@@ -2,14 +2,14 @@ use super::{Event, TopicIdPartition, decode, encode, metadata_partition};
 use crate::{DeletionState, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
 }
 
 fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, Event)> {
     let lines = include_str!("../../testdata/metadata-records.txt").lines().filter(|line| line.starts_with("01"));
     let read = lines.map(|line| {
-        let value = bytes(line.split_whitespace().next().unwrap());
+        let value = decode_hex(line.split_whitespace().next().unwrap());
         let (tp, event) = decode(&value).unwrap();
         (value, tp, event)
     });
@@ -64,13 +64,13 @@ fn partition_delete_record_round_trips() {
 /// The expected values come from the partitioner class of Kafka 4.4.0.
 #[test]
 fn metadata_partition_matches_kafka() {
-    for (topic_id, partition, expected) in PARTITIONS {
+    for (topic_id, partition, expected) in PARTITIONER_TEST_VECTORS {
         assert_eq!(metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50), *expected, "{topic_id}");
     }
 }
 
 /// Topic ID, partition, and the expected metadata partition out of 50.
-const PARTITIONS: &[(&str, i32, i32)] = &[
+const PARTITIONER_TEST_VECTORS: &[(&str, i32, i32)] = &[
     ("V2O6cluBQ3O7mtvnDqhu_g", 0, 5),
     ("V2O6cluBQ3O7mtvnDqhu_g", 1, 16),
     ("V2O6cluBQ3O7mtvnDqhu_g", 77, 18),

@@ -23,7 +23,7 @@ pub(crate) fn epoch_history(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
     LeaderEpochHistory::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
 }
 
-pub(crate) fn change(id: u128, state: SegmentState) -> Event {
+pub(crate) fn state_change_event(id: u128, state: SegmentState) -> Event {
     Event::SegmentUpdated { id: Uuid(id), broker: NodeId(1), event_time: Timestamp(0), custom_metadata: None, state }
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn uploaded_log(segments: impl IntoIterator<Item = RemoteSegment>) ->
     for segment in segments {
         let id = segment.id.0;
         log.apply(Event::SegmentAdded(segment));
-        log.apply(change(id, SegmentState::CopyFinished));
+        log.apply(state_change_event(id, SegmentState::CopyFinished));
     }
     log
 }
@@ -41,19 +41,19 @@ pub(crate) fn uploaded_log(segments: impl IntoIterator<Item = RemoteSegment>) ->
 #[test]
 fn segment_is_readable_from_upload_finish_until_delete_start() {
     let (mut log, history) = (RemoteLog::default(), epoch_history(&[(0, 0)]));
-    let found = |log: &RemoteLog| log.find(Offset(5), &history).map(|segment| segment.id.0);
+    let found = |log: &RemoteLog| log.find_segment_for_offset(Offset(5), &history).map(|segment| segment.id.0);
     log.apply(Event::SegmentAdded(segment(7, (0, 9), &[(0, 0)])));
     assert_eq!(found(&log), None);
-    log.apply(change(7, SegmentState::CopyFinished));
+    log.apply(state_change_event(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), Some(7));
-    log.apply(change(7, SegmentState::DeleteStarted));
+    log.apply(state_change_event(7, SegmentState::DeleteStarted));
     assert_eq!(found(&log), None);
     // A slow node reports the finished upload late.
-    log.apply(change(7, SegmentState::CopyFinished));
+    log.apply(state_change_event(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), None);
     assert!(!log.is_empty());
-    log.apply(change(7, SegmentState::DeleteFinished));
-    log.apply(change(7, SegmentState::CopyFinished));
+    log.apply(state_change_event(7, SegmentState::DeleteFinished));
+    log.apply(state_change_event(7, SegmentState::CopyFinished));
     assert!(log.is_empty());
 }
 
@@ -64,14 +64,14 @@ fn segments_with_divergent_epochs_are_not_read() {
     let of_epoch_2 = segment(2, (0, 79), &[(0, 0), (2, 50)]);
     let log = uploaded_log([of_epoch_1, of_epoch_2]);
     let now = epoch_history(&[(0, 0), (2, 50)]);
-    assert_eq!(log.find(Offset(60), &now).map(|segment| segment.id.0), Some(2));
+    assert_eq!(log.find_segment_for_offset(Offset(60), &now).map(|segment| segment.id.0), Some(2));
     assert_eq!(log.contiguous_end(Offset(0), &now), Offset(80));
     // With a truncated leader epoch history, only the epochs that it still contains are compared, and the segment
     // matches them.
     let truncated = epoch_history(&[(1, 60)]);
     assert_eq!(log.contiguous_end(Offset(60), &truncated), Offset(100));
     assert_eq!(
-        log.find(Offset(60), &LeaderEpochHistory::default()),
+        log.find_segment_for_offset(Offset(60), &LeaderEpochHistory::default()),
         None,
         "without leader epochs, no segment should match the log"
     );

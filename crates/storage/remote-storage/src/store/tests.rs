@@ -1,6 +1,6 @@
 mod s3;
 
-use super::{RemoteStorageError, Source, Store};
+use super::{RemoteStorageError, Store, UploadSource};
 use crate::{EncryptionSettings, KeyFiles, Reader, RemoteSegmentRef, StoreSettings};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
@@ -11,9 +11,9 @@ use test_util::TempDir;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A segment file in memory.
-struct File(Vec<u8>);
+struct MemSegmentFile(Vec<u8>);
 
-impl Source for File {
+impl UploadSource for MemSegmentFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let rest = &self.0[position as usize..];
         let len = rest.len().min(buffer.len());
@@ -24,7 +24,7 @@ impl Source for File {
 
 /// Returns a segment of two-record batches whose timestamps are ten times their offsets, with an index entry for every
 /// third batch.
-fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, File, Indexes) {
+fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, MemSegmentFile, Indexes) {
     let (mut file, mut offsets, mut timestamp_index) = (Vec::new(), Vec::new(), Vec::new());
     for at in 0..batches {
         let base = first + 2 * at;
@@ -57,10 +57,10 @@ fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, File, I
     };
     let tp = TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(5), partition: 0 };
     let indexes = Indexes { offsets, timestamp_index, producers: vec![1], epochs: vec![2], aborted: None };
-    (RemoteSegmentRef { topic_partition: Arc::new(tp), segment: Arc::new(segment) }, File(file), indexes)
+    (RemoteSegmentRef { topic_partition: Arc::new(tp), segment: Arc::new(segment) }, MemSegmentFile(file), indexes)
 }
 
-fn open(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
+fn open_store_and_reader(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
     let store = Arc::new(Store::open(settings).unwrap());
     (Arc::clone(&store), Reader::new(store))
 }
@@ -80,7 +80,7 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
                 part_bytes: 250,
                 ..StoreSettings::for_dir(&*scratch)
             };
-            let (store, reader) = open(settings);
+            let (store, reader) = open_store_and_reader(settings);
             let (copied, file, indexes) = segment(100, 20, b"some value");
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let batch = file.0.len() / 20;
@@ -109,11 +109,11 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
 fn segment_without_manifest_is_not_found() {
     block_on(async {
         let scratch = TempDir::new("stores");
-        let (store, reader) = open(StoreSettings::for_dir(&*scratch));
+        let (store, reader) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
         let (copied, file, indexes) = segment(0, 3, b"v");
         let segment_ref = (&*copied.topic_partition, &*copied.segment);
         store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.unwrap();
-        let names: Vec<String> = store.list().await.unwrap().into_iter().map(|(name, _)| name).collect();
+        let names: Vec<String> = store.list_objects().await.unwrap().into_iter().map(|(name, _)| name).collect();
         assert_eq!(names.len(), 3, "{names:?}");
         let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
         std::fs::remove_file(scratch.join(manifest)).unwrap();
@@ -121,9 +121,9 @@ fn segment_without_manifest_is_not_found() {
         std::fs::write(scratch.join(format!("{manifest}#1")), b"{").unwrap();
         let read = reader.read(&copied, Offset(0), 1000, true).await;
         assert!(matches!(read, Err(RemoteStorageError::NotFound(_))), "{read:?}");
-        store.delete(segment_ref.0, segment_ref.1).await.unwrap();
-        store.delete(segment_ref.0, segment_ref.1).await.unwrap();
-        assert!(store.list().await.unwrap().is_empty());
+        store.delete_segment(segment_ref.0, segment_ref.1).await.unwrap();
+        store.delete_segment(segment_ref.0, segment_ref.1).await.unwrap();
+        assert!(store.list_objects().await.unwrap().is_empty());
         assert!(!scratch.join(format!("{manifest}#1")).exists());
     });
 }
@@ -134,11 +134,16 @@ fn segment_without_manifest_is_not_found() {
 fn read_returns_batches_before_failed_chunk() {
     block_on(async {
         let scratch = TempDir::new("stores");
-        let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::for_dir(&*scratch) });
+        let (store, reader) =
+            open_store_and_reader(StoreSettings { chunk_bytes: 100, ..StoreSettings::for_dir(&*scratch) });
         let (copied, file, indexes) = segment(0, 20, b"some value");
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
-        let object =
-            remote_log::layout::object_key("", &copied.topic_partition, &copied.segment, remote_log::layout::LOG);
+        let object = remote_log::layout::object_key(
+            "",
+            &copied.topic_partition,
+            &copied.segment,
+            remote_log::layout::LOG_SUFFIX,
+        );
         std::fs::write(scratch.join(object), &file.0[..1_000]).unwrap();
         assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
         let split_batch = 1_000 / (file.0.len() / 20);
@@ -151,20 +156,20 @@ fn read_returns_batches_before_failed_chunk() {
 #[test]
 fn unreadable_segment_is_not_uploaded() {
     struct UnreadableSource;
-    impl Source for UnreadableSource {
+    impl UploadSource for UnreadableSource {
         fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
             Err(io::Error::other("the disk is gone"))
         }
     }
     block_on(async {
         let scratch = TempDir::new("stores");
-        let (store, _) = open(StoreSettings::for_dir(&*scratch));
+        let (store, _) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
         let (copied, _, indexes) = segment(0, 3, b"v");
         let put = store
             .upload_segment((&copied.topic_partition, &copied.segment), &UnreadableSource, &indexes, u64::MAX)
             .await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
-        assert!(store.list().await.unwrap().is_empty());
+        assert!(store.list_objects().await.unwrap().is_empty());
     });
 }
 
@@ -178,7 +183,7 @@ fn cache_stays_bounded_during_large_read() {
             read_ahead_bytes: 2000,
             ..StoreSettings::for_dir(&*scratch)
         };
-        let (store, reader) = open(settings);
+        let (store, reader) = open_store_and_reader(settings);
         let (copied, file, indexes) = segment(0, 200, &[7; 100]);
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         let mut read = 0;
@@ -195,8 +200,12 @@ fn single_reader_uses_at_most_about_a_third_of_the_cache() {
     block_on(async {
         let scratch = TempDir::new("stores");
         let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
-        let (store, reader) =
-            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes, ..StoreSettings::for_dir(&*scratch) });
+        let (store, reader) = open_store_and_reader(StoreSettings {
+            chunk_bytes,
+            cache_bytes,
+            read_ahead_bytes,
+            ..StoreSettings::for_dir(&*scratch)
+        });
         for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
             let (copied, file, indexes) = segment(first, 20, &[7; 500]);
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
@@ -218,8 +227,8 @@ fn segments_written_by_aiven_plugin_are_readable() {
     block_on(async {
         for variant in ["plain", "one-chunk", "zstd", "aes", "zstd-aes"] {
             let scratch = TempDir::new("stores");
-            let encryption = Some(keys("key-1", None));
-            let (_, reader) = open(StoreSettings { encryption, ..StoreSettings::for_dir(&*scratch) });
+            let encryption = Some(encryption_settings("key-1", None));
+            let (_, reader) = open_store_and_reader(StoreSettings { encryption, ..StoreSettings::for_dir(&*scratch) });
             for suffix in remote_log::layout::SUFFIXES {
                 let to =
                     scratch.join(remote_log::layout::object_key("", &copied.topic_partition, &copied.segment, suffix));
@@ -235,7 +244,7 @@ fn segments_written_by_aiven_plugin_are_readable() {
 }
 
 /// Returns the key pair of the plugin's test vectors, under the given ID.
-fn keys(id: &str, active: Option<&str>) -> EncryptionSettings {
+fn encryption_settings(id: &str, active: Option<&str>) -> EncryptionSettings {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let [public_key_path, private_key_path] =
         ["public", "private"].map(|which| vectors.join(format!("test-only-{which}.pem")));
@@ -251,28 +260,30 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
             let with = |encryption| {
                 let settings =
                     StoreSettings { chunk_bytes: 1000, compression_enabled, ..StoreSettings::for_dir(&*scratch) };
-                open(StoreSettings { encryption, ..settings })
+                open_store_and_reader(StoreSettings { encryption, ..settings })
             };
-            let (store, reader) = with(Some(keys("new", Some("new"))));
+            let (store, reader) = with(Some(encryption_settings("new", Some("new"))));
             let (copied, file, indexes) = segment(0, 50, b"a secret of ours");
             store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let records = reader.read(&copied, Offset(0), file.0.len(), true).await.unwrap();
             let mut read = vec![0; records.len()];
             assert_eq!(records.read_at(0, &mut read), file.0.len());
             assert_eq!(read, file.0);
-            for (name, _) in store.list().await.unwrap() {
+            for (name, _) in store.list_objects().await.unwrap() {
                 let stored = std::fs::read(scratch.join(&name)).unwrap();
                 assert!(!stored.windows(8).any(|bytes| bytes == b"a secret"), "{name} is not encrypted");
             }
-            for others in [None, Some(keys("old", None))] {
+            for others in [None, Some(encryption_settings("old", None))] {
                 let error = with(others).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
                 assert!(error.to_string().contains("encrypted with key new"), "{error}");
             }
-            let log = store.list().await.unwrap().into_iter().find(|(name, _)| name.ends_with("log")).unwrap().0;
+            let log =
+                store.list_objects().await.unwrap().into_iter().find(|(name, _)| name.ends_with("log")).unwrap().0;
             let mut damaged = std::fs::read(scratch.join(&log)).unwrap();
             damaged[40] ^= 1;
             std::fs::write(scratch.join(&log), damaged).unwrap();
-            let error = with(Some(keys("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
+            let error =
+                with(Some(encryption_settings("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
             assert!(error.to_string().contains("authentication failed during decryption"), "{error}");
         }
     });

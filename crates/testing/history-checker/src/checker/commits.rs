@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 struct OffsetCommitHistory {
     requested: BTreeSet<i64>,
-    acked: Vec<(Span, i64)>,
-    observations: Vec<(Span, i64)>,
+    acked_commits: Vec<(Span, i64)>,
+    observed_offsets: Vec<(Span, i64)>,
 }
 
-pub(super) fn check(history: &[Event], report: &mut CheckReport) {
+pub(super) fn check_committed_offsets(history: &[Event], report: &mut CheckReport) {
     let mut registers: BTreeMap<(u32, i32), OffsetCommitHistory> = BTreeMap::new();
     for event in history {
         match event {
@@ -21,26 +21,27 @@ pub(super) fn check(history: &[Event], report: &mut CheckReport) {
                 let register = registers.entry((*group, *partition)).or_default();
                 register.requested.insert(*offset);
                 if *acked {
-                    register.acked.push((*span, *offset));
+                    register.acked_commits.push((*span, *offset));
                 }
             }
             Event::Committed { span, group, partition, offset } => {
                 let register = registers.entry((*group, *partition)).or_default();
-                register.observations.push((*span, *offset));
-                register.acked.push((*span, *offset));
+                register.observed_offsets.push((*span, *offset));
+                register.acked_commits.push((*span, *offset));
             }
             _ => {}
         }
     }
     for ((group, partition), register) in registers {
-        for (_, observed) in &register.observations {
+        for (_, observed) in &register.observed_offsets {
             if *observed >= 0 && !register.requested.contains(observed) {
-                report
-                    .add(AnomalyKind::UnexpectedCommit, || format!("group {group}, partition {partition}: {observed}"));
+                report.add_anomaly(AnomalyKind::UnexpectedCommit, || {
+                    format!("group {group}, partition {partition}: {observed}")
+                });
             }
         }
-        for (promised, observed) in find_regressions(register.acked, register.observations) {
-            report.add(AnomalyKind::CommitRegressed, || {
+        for (promised, observed) in find_regressions(register.acked_commits, register.observed_offsets) {
+            report.add_anomaly(AnomalyKind::CommitRegressed, || {
                 format!("group {group}, partition {partition}: {promised} was committed, but {observed} was returned")
             });
         }

@@ -5,7 +5,7 @@ use super::{AnomalyKind, CheckReport, offset_after};
 use crate::events::{Acks, Event, ProduceOutcome, Span};
 use std::collections::BTreeMap;
 
-pub(super) fn check(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
+pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
     // For each partition, collect the operations that prove a minimum log end offset (`promises`) and the operations
     // that report a log end offset.
     let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
@@ -36,8 +36,9 @@ pub(super) fn check(history: &[Event], is_cluster: bool, report: &mut CheckRepor
     for (partition, tellings) in tellings {
         let promises = promises.remove(&partition).unwrap_or_default();
         for (promised, observed) in find_regressions(promises, tellings) {
-            report
-                .add(AnomalyKind::EndOffsetRegressed, || format!("partition {partition}: {promised}, then {observed}"));
+            report.add_anomaly(AnomalyKind::EndOffsetRegressed, || {
+                format!("partition {partition}: {promised}, then {observed}")
+            });
         }
     }
 }

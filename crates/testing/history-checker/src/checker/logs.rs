@@ -2,7 +2,7 @@
 //! consumed earlier, have no offset gaps, and keep each producer's records in order.
 
 use super::{AnomalyKind, CheckReport, offset_after};
-use crate::events::{Acks, Event, ProduceOutcome, RecordRun, Tick, Value};
+use crate::events::{Acks, Event, ProduceOutcome, RecordRun, RecordValueId, Tick};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The contents of a partition's log, as returned by one complete read.
@@ -14,7 +14,7 @@ struct ObservedLog<'a> {
     runs: &'a [RecordRun],
 }
 
-pub(super) fn check(history: &[Event], report: &mut CheckReport) {
+pub(super) fn check_logs(history: &[Event], report: &mut CheckReport) {
     let power_losses: Vec<Tick> = history
         .iter()
         .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed) } else { None })
@@ -51,13 +51,14 @@ fn check_no_gaps(found: &ObservedLog<'_>, report: &mut CheckReport) {
     for run in found.runs {
         if run.offset != next {
             let partition = found.partition;
-            report
-                .add(AnomalyKind::OffsetGap, || format!("partition {partition}: offset {} follows {next}", run.offset));
+            report.add_anomaly(AnomalyKind::OffsetGap, || {
+                format!("partition {partition}: offset {} follows {next}", run.offset)
+            });
         }
         next = offset_after(run.offset, run.count);
     }
     if next != found.end {
-        report.add(AnomalyKind::OffsetGap, || {
+        report.add_anomaly(AnomalyKind::OffsetGap, || {
             format!("partition {}: the records end at {next}, but the log end offset is {}", found.partition, found.end)
         });
     }
@@ -74,9 +75,12 @@ fn check_producer_order(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, repo
             format!("partition {partition}, offset {}: found {:?}, expected counter {due}", run.offset, run.first_value)
         };
         if run.first_value.counter < due {
-            report.add(AnomalyKind::Reordered, describe);
+            report.add_anomaly(AnomalyKind::Reordered, describe);
         } else if run.first_value.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {
-            report.add(if is_first { AnomalyKind::SkippedFirstRecords } else { AnomalyKind::SkippedRecord }, describe);
+            report.add_anomaly(
+                if is_first { AnomalyKind::SkippedFirstRecords } else { AnomalyKind::SkippedRecord },
+                describe,
+            );
         }
     }
 }
@@ -85,15 +89,15 @@ fn check_acked_records(
     history: &[&Event],
     found: &ObservedLog<'_>,
     power_losses: &[Tick],
-    reported: &mut HashSet<(i32, Value)>,
+    reported: &mut HashSet<(i32, RecordValueId)>,
     report: &mut CheckReport,
 ) {
-    let offsets: HashMap<Value, i64> = found
+    let offsets: HashMap<RecordValueId, i64> = found
         .runs
         .iter()
         .flat_map(|run| {
             (0..run.count).map(|n| {
-                (Value { counter: run.first_value.counter + n, ..run.first_value }, offset_after(run.offset, n))
+                (RecordValueId { counter: run.first_value.counter + n, ..run.first_value }, offset_after(run.offset, n))
             })
         })
         .collect();
@@ -109,7 +113,8 @@ fn check_acked_records(
         let may_be_lost = *acks == Acks::Leader
             && power_losses.iter().any(|may_be_lost| *may_be_lost > span.completed && *may_be_lost < found.invoked);
         for n in 0..*count {
-            let (offset, value) = (offset_after(*base, n), Value { counter: first_value.counter + n, ..*first_value });
+            let (offset, value) =
+                (offset_after(*base, n), RecordValueId { counter: first_value.counter + n, ..*first_value });
             let found_offset = offsets.get(&value).copied();
             if offset < found.start || found_offset == Some(offset) {
                 continue;
@@ -118,13 +123,13 @@ fn check_acked_records(
                 continue;
             }
             match found_offset {
-                Some(other) => report.add(AnomalyKind::WrongOffset, || {
+                Some(other) => report.add_anomaly(AnomalyKind::WrongOffset, || {
                     format!("partition {partition}: {value:?} was acked at {offset} and is at {other}")
                 }),
                 None if may_be_lost => report.allowed_losses += 1,
                 None => {
                     report.lost_records += 1;
-                    report.add(AnomalyKind::LostWrite, || {
+                    report.add_anomaly(AnomalyKind::LostWrite, || {
                         format!("partition {partition}: {value:?}, acked at {offset}; the log ends at {}", found.end)
                     });
                 }
@@ -144,7 +149,7 @@ fn check_consumed_records(history: &[&Event], found: &ObservedLog<'_>, report: &
         }
     }
     if last >= found.end {
-        report.add(AnomalyKind::LostAfterRead, || {
+        report.add_anomaly(AnomalyKind::LostAfterRead, || {
             format!("partition {}: offset {last} was read, the log ends at {}", found.partition, found.end)
         });
     }

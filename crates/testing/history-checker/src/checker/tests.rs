@@ -1,12 +1,12 @@
-use super::{AnomalyKind, check, check_cluster};
-use crate::events::{Acks, Event, ProduceOutcome, RecordRun, Span, UNKNOWN_PRODUCER, Value};
+use super::{AnomalyKind, check_cluster, check_single_node_history};
+use crate::events::{Acks, Event, ProduceOutcome, RecordRun, RecordValueId, Span, UNKNOWN_PRODUCER};
 
 fn span(invoked: u64, completed: u64) -> Span {
     Span { invoked, completed }
 }
 
-fn value(producer: u32, counter: u64) -> Value {
-    Value { producer, counter }
+fn value(producer: u32, counter: u64) -> RecordValueId {
+    RecordValueId { producer, counter }
 }
 
 fn record_run(offset: i64, producer: u32, counter: u64, count: u64) -> RecordRun {
@@ -26,11 +26,11 @@ fn produced_event(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, 
     }
 }
 
-fn read(at: u64, high_watermark: i64, runs: &[RecordRun]) -> Event {
+fn read_event(at: u64, high_watermark: i64, runs: &[RecordRun]) -> Event {
     Event::Read { span: span(at, at + 1), partition: 0, high_watermark, runs: runs.to_vec() }
 }
 
-fn log(at: u64, end: i64, runs: &[RecordRun]) -> Event {
+fn full_log_event(at: u64, end: i64, runs: &[RecordRun]) -> Event {
     Event::Log { span: span(at, at + 1), partition: 0, start: 0, end, runs: runs.to_vec() }
 }
 
@@ -38,21 +38,21 @@ fn latest_offset_event(at: u64, offset: i64) -> Event {
     Event::LatestOffset { span: span(at, at + 1), partition: 0, offset }
 }
 
-fn commit(at: u64, offset: i64, acked: bool) -> Event {
+fn commit_event(at: u64, offset: i64, acked: bool) -> Event {
     let completed = if acked { at + 1 } else { u64::MAX };
     Event::Commit { span: span(at, completed), group: 0, partition: 0, offset, acked }
 }
 
-fn committed(at: u64, offset: i64) -> Event {
+fn committed_offset_event(at: u64, offset: i64) -> Event {
     Event::Committed { span: span(at, at + 1), group: 0, partition: 0, offset }
 }
 
-fn topic(at: u64, deleted: bool, acked: bool) -> Event {
+fn topic_change_event(at: u64, deleted: bool, acked: bool) -> Event {
     let completed = if acked { at + 1 } else { u64::MAX };
     Event::Topic { span: span(at, completed), name: "t".into(), deleted, acked }
 }
 
-fn topics(at: u64, names: &[&str]) -> Event {
+fn topic_listing_event(at: u64, names: &[&str]) -> Event {
     Event::Topics { span: span(at, at + 1), names: names.iter().map(|&name| name.to_owned()).collect() }
 }
 
@@ -61,7 +61,7 @@ fn power_loss(at: u64) -> Event {
 }
 
 fn anomaly_kinds(history: &[Event]) -> Vec<AnomalyKind> {
-    let mut kinds: Vec<_> = check(history).anomalies.iter().map(|anomaly| anomaly.kind).collect();
+    let mut kinds: Vec<_> = check_single_node_history(history).anomalies.iter().map(|anomaly| anomaly.kind).collect();
     kinds.dedup();
     kinds
 }
@@ -71,28 +71,28 @@ fn anomaly_kinds(history: &[Event]) -> Vec<AnomalyKind> {
 fn valid_history() -> Vec<Event> {
     let full_log = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2), record_run(5, 0, 3, 2), record_run(7, 2, 1, 1)];
     vec![
-        topic(1, false, true),
+        topic_change_event(1, false, true),
         produced_event(10, 0, 0, 3, Acks::All, Some(0)),
         produced_event(12, 1, 0, 2, Acks::Leader, Some(3)),
-        read(14, 5, &[record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)]),
+        read_event(14, 5, &[record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)]),
         produced_event(16, 1, 2, 1, Acks::Leader, Some(5)),
         produced_event(17, 2, 0, 1, Acks::None, None),
-        commit(18, 3, true),
-        commit(20, 5, false),
+        commit_event(18, 3, true),
+        commit_event(20, 5, false),
         produced_event(22, 0, 3, 2, Acks::All, None),
         latest_offset_event(24, 5),
         power_loss(30),
-        log(32, 5, &full_log[..2]),
-        committed(34, 5),
+        full_log_event(32, 5, &full_log[..2]),
+        committed_offset_event(34, 5),
         late_acked_batch(),
         produced_event(36, 2, 1, 1, Acks::None, None),
-        topics(38, &["t"]),
-        topic(40, true, true),
-        topics(42, &[]),
+        topic_listing_event(38, &["t"]),
+        topic_change_event(40, true, true),
+        topic_listing_event(42, &[]),
         power_loss(44),
-        log(46, 8, &full_log),
+        full_log_event(46, 8, &full_log),
         latest_offset_event(48, 8),
-        committed(50, 5),
+        committed_offset_event(50, 5),
     ]
 }
 
@@ -111,7 +111,7 @@ fn history_with(at: usize, event: Event) -> Vec<Event> {
 
 #[test]
 fn valid_history_is_reported_with_no_anomalies_and_correct_record_counts() {
-    let report = check(&valid_history());
+    let report = check_single_node_history(&valid_history());
     assert_eq!(report.anomalies, []);
     assert_eq!((report.acks_all_records, report.acks_leader_records, report.lost_records), (5, 3, 0));
     assert_eq!((report.allowed_losses, report.acked_commits, report.duplicated_records), (1, 1, 0));
@@ -121,26 +121,32 @@ fn valid_history_is_reported_with_no_anomalies_and_correct_record_counts() {
 fn lost_acknowledged_record_is_detected() {
     let short = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)];
     assert_eq!(
-        anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), power_loss(3), log(4, 0, &[])]),
+        anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), power_loss(3), full_log_event(4, 0, &[])]),
         [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // Only the last records of an acknowledged batch are lost.
     assert_eq!(
-        anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[record_run(0, 0, 0, 2)])]),
+        anomaly_kinds(&[
+            produced_event(1, 0, 0, 3, Acks::All, Some(0)),
+            full_log_event(4, 2, &[record_run(0, 0, 0, 2)])
+        ]),
         [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // An `acks=1` record must not be lost unless there was a power loss, because `kill -9` preserves the page cache.
     assert_eq!(
-        anomaly_kinds(&[produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]),
+        anomaly_kinds(&[produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), full_log_event(4, 0, &[])]),
         [AnomalyKind::LostWrite]
     );
     // Losing the record is still an anomaly if the power loss happened before the acknowledgment or after the log was
     // read.
     let acked = produced_event(2, 1, 0, 1, Acks::Leader, Some(0));
-    assert_eq!(anomaly_kinds(&[power_loss(1), acked.clone(), log(4, 0, &[]), power_loss(9)]), [AnomalyKind::LostWrite]);
-    assert_eq!(anomaly_kinds(&[acked, power_loss(4), log(5, 0, &[])]), []);
+    assert_eq!(
+        anomaly_kinds(&[power_loss(1), acked.clone(), full_log_event(4, 0, &[]), power_loss(9)]),
+        [AnomalyKind::LostWrite]
+    );
+    assert_eq!(anomaly_kinds(&[acked, power_loss(4), full_log_event(5, 0, &[])]), []);
     let mut history = valid_history();
-    history[19] = log(46, 5, &short);
+    history[19] = full_log_event(46, 5, &short);
     assert!(anomaly_kinds(&history).contains(&AnomalyKind::LostWrite));
 }
 
@@ -149,13 +155,13 @@ fn response_during_power_loss_is_not_an_acknowledgment() {
     let power_loss = Event::PowerLoss(span(2, 6));
     let responses = [
         produced_event(4, 0, 0, 3, Acks::All, Some(0)),
-        read(4, 3, &[record_run(0, 0, 0, 3)]),
+        read_event(4, 3, &[record_run(0, 0, 0, 3)]),
         latest_offset_event(4, 3),
-        commit(4, 1, true),
-        committed(4, 1),
-        topic(4, false, true),
+        commit_event(4, 1, true),
+        committed_offset_event(4, 1),
+        topic_change_event(4, false, true),
     ];
-    let after = [log(8, 0, &[]), committed(8, -1), topics(8, &[])];
+    let after = [full_log_event(8, 0, &[]), committed_offset_event(8, -1), topic_listing_event(8, &[])];
     assert_eq!(anomaly_kinds(&[&responses[..], &[power_loss], &after].concat()), []);
     let before = Event::PowerLoss(span(5, 7));
     let found = anomaly_kinds(&[&responses[..], &[before], &after].concat());
@@ -175,7 +181,7 @@ fn response_during_power_loss_is_not_an_acknowledgment() {
 fn consumed_record_that_disappears_is_detected() {
     // A record that a consumer has seen must survive a power loss, even if it was acknowledged only with `acks=1` or
     // not at all.
-    let seen = [read(3, 1, &[record_run(0, 1, 0, 1)]), power_loss(6), log(7, 0, &[])];
+    let seen = [read_event(3, 1, &[record_run(0, 1, 0, 1)]), power_loss(6), full_log_event(7, 0, &[])];
     let all = [&[produced_event(1, 1, 0, 1, Acks::None, None)], &seen[..]].concat();
     assert_eq!(anomaly_kinds(&all), [AnomalyKind::LostAfterRead, AnomalyKind::EndOffsetRegressed]);
 }
@@ -185,50 +191,56 @@ fn two_different_records_read_at_same_offset_are_detected() {
     let history = [
         produced_event(1, 0, 0, 1, Acks::None, None),
         produced_event(1, 1, 0, 1, Acks::None, None),
-        read(3, 1, &[record_run(0, 0, 0, 1)]),
-        log(7, 1, &[record_run(0, 1, 0, 1)]),
+        read_event(3, 1, &[record_run(0, 0, 0, 1)]),
+        full_log_event(7, 1, &[record_run(0, 1, 0, 1)]),
     ];
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::InconsistentOffset]);
 }
 
 #[test]
 fn record_that_no_producer_wrote_is_detected() {
-    assert_eq!(anomaly_kinds(&[read(3, 1, &[record_run(0, 0, 0, 1)])]), [AnomalyKind::UnexpectedRecord]);
+    assert_eq!(anomaly_kinds(&[read_event(3, 1, &[record_run(0, 0, 0, 1)])]), [AnomalyKind::UnexpectedRecord]);
     assert_eq!(
-        anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::None, None), log(3, 3, &[record_run(0, 0, 0, 3)])]),
+        anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::None, None), full_log_event(3, 3, &[record_run(0, 0, 0, 3)])]),
         [AnomalyKind::UnexpectedRecord]
     );
     assert_eq!(
-        anomaly_kinds(&history_with(3, read(14, 5, &[record_run(0, UNKNOWN_PRODUCER, 0, 1)]))),
+        anomaly_kinds(&history_with(3, read_event(14, 5, &[record_run(0, UNKNOWN_PRODUCER, 0, 1)]))),
         [AnomalyKind::UnexpectedRecord]
     );
 }
 
 #[test]
 fn duplicate_record_is_detected() {
-    let history =
-        [produced_event(1, 0, 0, 2, Acks::All, Some(0)), log(3, 4, &[record_run(0, 0, 0, 2), record_run(2, 0, 0, 2)])];
-    let report = check(&history);
-    assert!(report.has(AnomalyKind::Duplicate) && report.duplicated_records == 2, "{report:?}");
+    let history = [
+        produced_event(1, 0, 0, 2, Acks::All, Some(0)),
+        full_log_event(3, 4, &[record_run(0, 0, 0, 2), record_run(2, 0, 0, 2)]),
+    ];
+    let report = check_single_node_history(&history);
+    assert!(report.has_anomaly(AnomalyKind::Duplicate) && report.duplicated_records == 2, "{report:?}");
 }
 
 #[test]
 fn reordered_records_are_detected() {
     let sent = [produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), produced_event(1, 1, 1, 1, Acks::Leader, Some(1))];
-    let read = log(3, 2, &[record_run(0, 1, 1, 1), record_run(1, 1, 0, 1)]);
+    let read = full_log_event(3, 2, &[record_run(0, 1, 1, 1), record_run(1, 1, 0, 1)]);
     assert_eq!(anomaly_kinds(&[&sent[..], &[read]].concat()), [AnomalyKind::Reordered, AnomalyKind::WrongOffset]);
 }
 
 #[test]
 fn skipped_record_is_detected() {
-    let history =
-        [produced_event(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 0, 2, 1)])];
+    let history = [
+        produced_event(1, 0, 0, 3, Acks::All, None),
+        full_log_event(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 0, 2, 1)]),
+    ];
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::SkippedRecord]);
-    let history = [produced_event(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 1, 2)])];
+    let history = [produced_event(1, 0, 0, 3, Acks::All, None), full_log_event(3, 2, &[record_run(0, 0, 1, 2)])];
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::SkippedFirstRecords]);
     // A producer that does not retry may leave gaps.
-    let history =
-        [produced_event(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[record_run(0, 1, 0, 1), record_run(1, 1, 2, 1)])];
+    let history = [
+        produced_event(1, 1, 0, 3, Acks::Leader, None),
+        full_log_event(3, 2, &[record_run(0, 1, 0, 1), record_run(1, 1, 2, 1)]),
+    ];
     assert_eq!(anomaly_kinds(&history), []);
 }
 
@@ -237,7 +249,7 @@ fn record_at_wrong_offset_is_detected() {
     let history = [
         produced_event(1, 0, 0, 1, Acks::All, Some(1)),
         produced_event(1, 1, 0, 1, Acks::None, None),
-        log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 1, 0, 1)]),
+        full_log_event(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 1, 0, 1)]),
     ];
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::WrongOffset]);
 }
@@ -246,17 +258,20 @@ fn record_at_wrong_offset_is_detected() {
 fn offset_gap_is_detected() {
     let sent = produced_event(1, 1, 0, 2, Acks::None, None);
     assert_eq!(
-        anomaly_kinds(&[sent.clone(), log(3, 3, &[record_run(0, 1, 0, 1), record_run(2, 1, 1, 1)])]),
+        anomaly_kinds(&[sent.clone(), full_log_event(3, 3, &[record_run(0, 1, 0, 1), record_run(2, 1, 1, 1)])]),
         [AnomalyKind::OffsetGap]
     );
-    assert_eq!(anomaly_kinds(&[sent.clone(), log(3, 3, &[record_run(0, 1, 0, 2)])]), [AnomalyKind::OffsetGap]);
-    assert_eq!(anomaly_kinds(&[sent, log(3, 3, &[record_run(1, 1, 0, 2)])]), [AnomalyKind::OffsetGap]);
+    assert_eq!(
+        anomaly_kinds(&[sent.clone(), full_log_event(3, 3, &[record_run(0, 1, 0, 2)])]),
+        [AnomalyKind::OffsetGap]
+    );
+    assert_eq!(anomaly_kinds(&[sent, full_log_event(3, 3, &[record_run(1, 1, 0, 2)])]), [AnomalyKind::OffsetGap]);
 }
 
 #[test]
 fn read_beyond_high_watermark_is_detected() {
     assert_eq!(
-        anomaly_kinds(&[produced_event(1, 1, 0, 2, Acks::None, None), read(3, 1, &[record_run(0, 1, 0, 2)])]),
+        anomaly_kinds(&[produced_event(1, 1, 0, 2, Acks::None, None), read_event(3, 1, &[record_run(0, 1, 0, 2)])]),
         [AnomalyKind::BeyondHighWatermark]
     );
 }
@@ -267,7 +282,7 @@ fn end_offset_regression_is_detected() {
         anomaly_kinds(&[latest_offset_event(1, 5), latest_offset_event(3, 4)]),
         [AnomalyKind::EndOffsetRegressed]
     );
-    assert_eq!(anomaly_kinds(&[read(1, 5, &[]), latest_offset_event(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
+    assert_eq!(anomaly_kinds(&[read_event(1, 5, &[]), latest_offset_event(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
     assert_eq!(
         anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::All, Some(0)), latest_offset_event(3, 1)]),
         [AnomalyKind::EndOffsetRegressed]
@@ -285,35 +300,59 @@ fn end_offset_regression_is_detected() {
 
 #[test]
 fn committed_offset_regression_is_detected() {
-    assert_eq!(anomaly_kinds(&[commit(1, 3, true), committed(3, -1)]), [AnomalyKind::CommitRegressed]);
     assert_eq!(
-        anomaly_kinds(&[commit(1, 3, true), commit(3, 4, true), committed(5, 3)]),
+        anomaly_kinds(&[commit_event(1, 3, true), committed_offset_event(3, -1)]),
+        [AnomalyKind::CommitRegressed]
+    );
+    assert_eq!(
+        anomaly_kinds(&[commit_event(1, 3, true), commit_event(3, 4, true), committed_offset_event(5, 3)]),
         [AnomalyKind::CommitRegressed]
     );
     // Once a client has fetched a committed offset, that offset must not regress, even if the commit was never
     // acknowledged.
     assert_eq!(
-        anomaly_kinds(&[commit(1, 3, false), committed(3, 3), committed(5, -1)]),
+        anomaly_kinds(&[commit_event(1, 3, false), committed_offset_event(3, 3), committed_offset_event(5, -1)]),
         [AnomalyKind::CommitRegressed]
     );
-    assert_eq!(anomaly_kinds(&[commit(1, 3, false), committed(5, -1), committed(7, 3)]), []);
+    assert_eq!(
+        anomaly_kinds(&[commit_event(1, 3, false), committed_offset_event(5, -1), committed_offset_event(7, 3)]),
+        []
+    );
 }
 
 #[test]
 fn offset_that_was_never_committed_is_detected() {
-    assert_eq!(anomaly_kinds(&[commit(1, 3, true), committed(3, 4)]), [AnomalyKind::UnexpectedCommit]);
+    assert_eq!(
+        anomaly_kinds(&[commit_event(1, 3, true), committed_offset_event(3, 4)]),
+        [AnomalyKind::UnexpectedCommit]
+    );
 }
 
 #[test]
 fn lost_and_unexpected_topics_are_detected() {
-    assert_eq!(anomaly_kinds(&[topic(1, false, true), topics(3, &[])]), [AnomalyKind::TopicLost]);
-    assert_eq!(anomaly_kinds(&[topic(1, false, false), topics(3, &[])]), []);
-    assert_eq!(anomaly_kinds(&[topic(1, false, true), topic(3, true, false), topics(5, &["t"]), topics(7, &[])]), []);
     assert_eq!(
-        anomaly_kinds(&[topic(1, false, true), topic(3, true, true), topics(5, &["t"])]),
+        anomaly_kinds(&[topic_change_event(1, false, true), topic_listing_event(3, &[])]),
+        [AnomalyKind::TopicLost]
+    );
+    assert_eq!(anomaly_kinds(&[topic_change_event(1, false, false), topic_listing_event(3, &[])]), []);
+    assert_eq!(
+        anomaly_kinds(&[
+            topic_change_event(1, false, true),
+            topic_change_event(3, true, false),
+            topic_listing_event(5, &["t"]),
+            topic_listing_event(7, &[])
+        ]),
+        []
+    );
+    assert_eq!(
+        anomaly_kinds(&[
+            topic_change_event(1, false, true),
+            topic_change_event(3, true, true),
+            topic_listing_event(5, &["t"])
+        ]),
         [AnomalyKind::UnexpectedTopic]
     );
-    assert_eq!(anomaly_kinds(&[topics(5, &["t"])]), [AnomalyKind::UnexpectedTopic]);
+    assert_eq!(anomaly_kinds(&[topic_listing_event(5, &["t"])]), [AnomalyKind::UnexpectedTopic]);
 }
 
 #[test]
@@ -332,7 +371,7 @@ fn any_corruption_of_valid_history_is_detected() {
     let spoilt = |records: &[(u32, u64)], end: i64| {
         let runs: Vec<_> =
             records.iter().zip(0..).map(|(&(producer, counter), at)| record_run(at, producer, counter, 1)).collect();
-        anomaly_kinds(&history_with(19, log(46, end, &runs)))
+        anomaly_kinds(&history_with(19, full_log_event(46, end, &runs)))
     };
     assert_eq!(spoilt(&records, end), []);
     for at in 0..records.len() {
@@ -357,8 +396,8 @@ fn any_corruption_of_valid_history_is_detected() {
 #[test]
 fn in_cluster_fetch_may_report_lower_end_offset_but_list_offsets_may_not() {
     let acked = produced_event(1, 0, 0, 2, Acks::All, Some(0));
-    let fetched = [acked.clone(), read(3, 0, &[])];
-    assert!(check(&fetched).has(AnomalyKind::EndOffsetRegressed));
+    let fetched = [acked.clone(), read_event(3, 0, &[])];
+    assert!(check_single_node_history(&fetched).has_anomaly(AnomalyKind::EndOffsetRegressed));
     assert_eq!(check_cluster(&fetched).anomalies, []);
-    assert!(check_cluster(&[acked, latest_offset_event(3, 0)]).has(AnomalyKind::EndOffsetRegressed));
+    assert!(check_cluster(&[acked, latest_offset_event(3, 0)]).has_anomaly(AnomalyKind::EndOffsetRegressed));
 }

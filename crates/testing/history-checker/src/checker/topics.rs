@@ -11,7 +11,7 @@ struct TopicLifecycle {
     deleted: Option<(Span, bool)>,
 }
 
-pub(super) fn check(history: &[Event], report: &mut CheckReport) {
+pub(super) fn check_topic_existence(history: &[Event], report: &mut CheckReport) {
     let mut topics: BTreeMap<&str, TopicLifecycle> = BTreeMap::new();
     for event in history {
         if let Event::Topic { span, name, deleted, acked } = event {
@@ -25,7 +25,7 @@ pub(super) fn check(history: &[Event], report: &mut CheckReport) {
             let is_due = known.created.is_some_and(|(done, acked)| acked && done.completed < span.invoked);
             let may_be_deleted = known.deleted.is_some_and(|(done, _)| done.invoked < span.completed);
             if is_due && !may_be_deleted && !names.iter().any(|found| found == name) {
-                report.add(AnomalyKind::TopicLost, || (*name).to_owned());
+                report.add_anomaly(AnomalyKind::TopicLost, || (*name).to_owned());
             }
         }
         for name in names {
@@ -36,7 +36,7 @@ pub(super) fn check(history: &[Event], report: &mut CheckReport) {
                 .and_then(|known| known.deleted)
                 .is_some_and(|(done, acked)| acked && done.completed < span.invoked);
             if !was_requested || is_deleted {
-                report.add(AnomalyKind::UnexpectedTopic, || name.clone());
+                report.add_anomaly(AnomalyKind::UnexpectedTopic, || name.clone());
             }
         }
     }

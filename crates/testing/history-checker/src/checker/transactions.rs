@@ -61,10 +61,11 @@ pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
             _ if seen > 0 && seen < *records => AnomalyKind::PartialTransaction,
             _ => continue,
         };
-        report.add(kind, || format!("{seen} of {records} records of transaction {id} ({outcome:?}) are visible"));
+        report
+            .add_anomaly(kind, || format!("{seen} of {records} records of transaction {id} ({outcome:?}) are visible"));
     }
     for (id, seen) in visible {
-        report.add(AnomalyKind::UnexpectedRecord, || {
+        report.add_anomaly(AnomalyKind::UnexpectedRecord, || {
             format!("{seen} records of transaction {id} are visible, but it never began")
         });
     }
@@ -87,10 +88,10 @@ fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String
                 continue;
             }
         };
-        report.add(kind, || format!("{value} in output partition {partition}"));
+        report.add_anomaly(kind, || format!("{value} in output partition {partition}"));
     }
     for value in input.iter().filter(|value| !copied.contains(value)) {
-        report.add(AnomalyKind::LostWrite, || format!("{value} is missing from output partition {partition}"));
+        report.add_anomaly(AnomalyKind::LostWrite, || format!("{value} is missing from output partition {partition}"));
     }
 }
 

@@ -15,8 +15,8 @@ use types::{ErrorCode, SeededRng};
 
 pub(super) const WORDS_TOPIC: &str = "words";
 pub(super) const COUNTS_TOPIC: &str = "counts";
-pub(super) const STORE: &str = "seen";
-const PARTITIONS: i32 = 2;
+pub(super) const STATE_STORE_NAME: &str = "seen";
+const PARTITION_COUNT: i32 = 2;
 const VOCABULARY: [&str; 5] = ["to", "be", "or", "not", "question"];
 
 /// The committed records of a topic: keys and values.
@@ -37,12 +37,12 @@ impl WordCountVerifier {
     pub(super) async fn run(mut self, client: Client, stop: watch::Receiver<bool>) -> Result<u64, String> {
         retry_until_ok(async || create_topics(&client).await).await;
         self.has_topics.send_replace(true);
-        retry_until_ok(async || self.write(&client, &stop).await).await;
+        retry_until_ok(async || self.produce_words(&client, &stop).await).await;
         loop {
-            let counts = retry_until_ok(async || read(&client, COUNTS_TOPIC).await).await;
+            let counts = retry_until_ok(async || read_committed_records(&client, COUNTS_TOPIC).await).await;
             // Read the input topic after the output topic, because a word may still be appended to the input after its
             // produce request has timed out.
-            let words = retry_until_ok(async || read(&client, WORDS_TOPIC).await).await;
+            let words = retry_until_ok(async || read_committed_records(&client, WORDS_TOPIC).await).await;
             if self.is_complete(&words, &counts)? && self.stores_match_counts(&words).await? {
                 return Ok(words.len() as u64);
             }
@@ -50,11 +50,11 @@ impl WordCountVerifier {
         }
     }
 
-    async fn write(&mut self, client: &Client, stop: &watch::Receiver<bool>) -> Result<(), client::Error> {
+    async fn produce_words(&mut self, client: &Client, stop: &watch::Receiver<bool>) -> Result<(), client::Error> {
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
         while !*stop.borrow() {
             let word = VOCABULARY[self.rng.below(VOCABULARY.len() as u64) as usize].as_bytes();
-            let partition = Some(self.rng.below(PARTITIONS as u64) as i32);
+            let partition = Some(self.rng.below(PARTITION_COUNT as u64) as i32);
             let record = ProducerRecord { partition, value: Some(word), timestamp_ms: 1, ..ProducerRecord::default() };
             producer.send(WORDS_TOPIC, &record).await?;
             tokio::time::sleep(Duration::from_millis(self.rng.below(100))).await;
@@ -85,7 +85,7 @@ impl WordCountVerifier {
         let Some(handle) = self.handle.borrow().clone() else { return Ok(false) };
         for word in VOCABULARY {
             let times = occurrences(words, word.as_bytes());
-            match handle.query::<String, i64>(STORE, &word.to_owned()).await.map(Option::unwrap_or_default) {
+            match handle.query::<String, i64>(STATE_STORE_NAME, &word.to_owned()).await.map(Option::unwrap_or_default) {
                 Ok(count) if count == times => {}
                 Ok(count) if count > times => {
                     return Err(format!("a store counts {count} for `{word}`, which occurs only {times} times"));
@@ -114,7 +114,8 @@ async fn retry_until_ok<T>(mut attempt: impl AsyncFnMut() -> Result<T, client::E
 async fn create_topics(client: &Client) -> Result<(), client::Error> {
     for name in [WORDS_TOPIC, COUNTS_TOPIC] {
         let configs = [("retention.ms".to_owned(), "-1".to_owned())].into();
-        let topic = NewTopic { name: name.to_owned(), partitions: Some(PARTITIONS), configs, ..NewTopic::default() };
+        let topic =
+            NewTopic { name: name.to_owned(), partitions: Some(PARTITION_COUNT), configs, ..NewTopic::default() };
         match Admin::new(client.clone()).create_topic(&topic, false).await {
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
             _ => {}
@@ -123,9 +124,9 @@ async fn create_topics(client: &Client) -> Result<(), client::Error> {
     Ok(())
 }
 
-async fn read(client: &Client, topic: &str) -> Result<Records, client::Error> {
+async fn read_committed_records(client: &Client, topic: &str) -> Result<Records, client::Error> {
     let (isolation, mut all) = (Isolation::ReadCommitted, Records::new());
-    for partition in 0..PARTITIONS {
+    for partition in 0..PARTITION_COUNT {
         let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
         consumer.assign(topic, partition, Start::Offset(0)).await?;
         let (_, end) = client.offset_range(topic, partition, isolation).await?;

@@ -3,8 +3,10 @@
 //! a barrier: an unrelated config change whose success proves that the earlier change is no longer pending. It then
 //! describes the topics, which must match the state either before or after the uncertain change.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random};
-use crate::model::{Change, Key, Topic};
+use super::{
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error, pick_random,
+};
+use crate::model::{PartitionKey, Topic, TopicChange};
 use crate::topics::{LEDGER_TOPIC, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -20,21 +22,21 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 /// Topics that are created and deleted during the run.
-const NAMES: [&str; 3] = ["north", "south", "east"];
+const DYNAMIC_TOPICS: [&str; 3] = ["north", "south", "east"];
 const PARTITIONS_MAX: i32 = 3;
 const TIMEOUT_MS: i32 = 30_000;
 /// The config source for a topic-level override.
 const SOURCE_TOPIC: i8 = 1;
 const RESOURCE_TOPIC: i8 = 2;
-const SET: i8 = 0;
+const CONFIG_OPERATION_SET: i8 = 0;
 /// The topic config that the client changes as a barrier, to wait until all earlier changes have finished. This config
 /// is ignored when actual and expected configs are compared.
 const BARRIER_CONFIG: &str = "file.delete.delay.ms";
 
 enum SentRequest {
-    Change(Change),
+    Change(TopicChange),
     Delete {
-        key: Key,
+        key: PartitionKey,
         offset: i64,
     },
     /// A config change that serves only as a barrier: once it succeeds, all earlier changes have either completed or
@@ -70,14 +72,14 @@ fn describe_configs_request(topics: &BTreeMap<String, Topic>) -> DescribeConfigs
     DescribeConfigsRequest { resources: topics.keys().map(resource).collect(), ..DescribeConfigsRequest::default() }
 }
 
-fn set(topic: &str, config: &str, value: &str) -> IncrementalAlterConfigsRequest<'static> {
+fn set_config_request(topic: &str, config: &str, value: &str) -> IncrementalAlterConfigsRequest<'static> {
     IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type: RESOURCE_TOPIC,
             resource_name: Cow::Owned(topic.to_owned()),
             configs: vec![AlterableConfig {
                 name: Cow::Owned(config.to_owned()),
-                config_operation: SET,
+                config_operation: CONFIG_OPERATION_SET,
                 value: Some(Cow::Owned(value.to_owned())),
                 ..AlterableConfig::default()
             }],
@@ -100,8 +102,8 @@ impl Admin {
         }
     }
 
-    fn random_change(&mut self, cx: &SimClientContext<'_>) -> Option<Change> {
-        let name = (*pick_random(&mut self.rng, &NAMES)?).to_owned();
+    fn random_change(&mut self, cx: &SimClientContext<'_>) -> Option<TopicChange> {
+        let name = (*pick_random(&mut self.rng, &DYNAMIC_TOPICS)?).to_owned();
         let Some(topic) = cx.model.topics.get(&name) else {
             let mut configs = BTreeMap::new();
             if self.rng.below(3) == 0 {
@@ -110,24 +112,24 @@ impl Admin {
             if cx.is_tiered {
                 configs.extend(tiered_configs());
             }
-            return Some(Change::Create { name, partitions: 1 + self.rng.below(2) as i32, configs });
+            return Some(TopicChange::Create { name, partitions: 1 + self.rng.below(2) as i32, configs });
         };
         match self.rng.below(6) {
-            0 | 1 => Some(Change::Delete { name }),
+            0 | 1 => Some(TopicChange::Delete { name }),
             2 if topic.partitions < PARTITIONS_MAX => {
-                Some(Change::AddPartitions { name, partitions: topic.partitions + 1 })
+                Some(TopicChange::AddPartitions { name, partitions: topic.partitions + 1 })
             }
             2 => None,
             _ => {
                 let value = (1_000 + self.rng.below(1_000)).to_string();
-                Some(Change::Set { name, config: "segment.index.bytes".to_owned(), value })
+                Some(TopicChange::Set { name, config: "segment.index.bytes".to_owned(), value })
             }
         }
     }
 
-    fn send_change(&mut self, cx: &mut SimClientContext<'_>, change: Change) {
+    fn send_change(&mut self, cx: &mut SimClientContext<'_>, change: TopicChange) {
         match &change {
-            Change::Create { name, partitions, configs } => {
+            TopicChange::Create { name, partitions, configs } => {
                 let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
                     name: Cow::Borrowed(name.as_str()),
                     value: Some(Cow::Borrowed(value.as_str())),
@@ -147,10 +149,10 @@ impl Admin {
                 };
                 self.in_flight.send(cx, 7, &request, SentRequest::Change(change.clone()));
             }
-            Change::Delete { name } => {
+            TopicChange::Delete { name } => {
                 if let Some(topic) = cx.model.topics.get(name).cloned() {
                     for index in 0..PARTITIONS_MAX {
-                        cx.model.log((topic.id, index)).is_being_deleted = true;
+                        cx.model.log_model_mut((topic.id, index)).is_being_deleted = true;
                     }
                 }
                 let state =
@@ -162,7 +164,7 @@ impl Admin {
                 };
                 self.in_flight.send(cx, 6, &request, SentRequest::Change(change.clone()));
             }
-            Change::AddPartitions { name, partitions } => {
+            TopicChange::AddPartitions { name, partitions } => {
                 let topic = CreatePartitionsTopic {
                     name: Cow::Borrowed(name.as_str()),
                     count: *partitions,
@@ -176,8 +178,13 @@ impl Admin {
                 };
                 self.in_flight.send(cx, 3, &request, SentRequest::Change(change.clone()));
             }
-            Change::Set { name, config, value } => {
-                self.in_flight.send(cx, 1, &set(name, config, value), SentRequest::Change(change.clone()));
+            TopicChange::Set { name, config, value } => {
+                self.in_flight.send(
+                    cx,
+                    1,
+                    &set_config_request(name, config, value),
+                    SentRequest::Change(change.clone()),
+                );
             }
         }
         cx.model.topics.on_change_sent(change);
@@ -185,11 +192,11 @@ impl Admin {
 
     fn delete_records(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
-        let all: Vec<(String, Key)> = topics
+        let all: Vec<(String, PartitionKey)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
-        let log = cx.model.log(key);
+        let log = cx.model.log_model_mut(key);
         let deletable = log.max_seen_high_watermark() - log.log_start();
         let offset = log.log_start() + self.rng.below(deletable.unsigned_abs() / 2 + 1) as i64;
         log.delete_records_offset = log.delete_records_offset.max(offset);
@@ -210,14 +217,14 @@ impl Admin {
     }
 
     /// Handles the response to a change. `code` is its error code.
-    fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &Change, code: i16, id: Option<Uuid>) {
+    fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
                 cx.model.counts.metadata_changes += 1;
-                if let (Change::Create { configs, .. }, Some(id)) = (change, id)
+                if let (TopicChange::Create { configs, .. }, Some(id)) = (change, id)
                     && configs.contains_key("retention.bytes")
                 {
-                    (0..PARTITIONS_MAX).for_each(|index| cx.model.log((id, index)).has_retention = true);
+                    (0..PARTITIONS_MAX).for_each(|index| cx.model.log_model_mut((id, index)).has_retention = true);
                 }
                 cx.model.topics.on_change_acked(id);
             }
@@ -251,7 +258,12 @@ impl Admin {
             return self.request_metadata(cx);
         }
         self.barrier_count += 1;
-        self.in_flight.send(cx, 1, &set(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier_value()), SentRequest::Barrier);
+        self.in_flight.send(
+            cx,
+            1,
+            &set_config_request(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier_value()),
+            SentRequest::Barrier,
+        );
     }
 
     /// Returns the config value set by the latest barrier.
@@ -260,7 +272,7 @@ impl Admin {
     }
 
     fn on_barrier_check(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
-        match decode::<DescribeConfigsRequest<'_>>(frame, version) {
+        match decode_response::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(response) => {
                 let mut configs = response.results.iter().flat_map(|result| &result.configs);
                 let value =
@@ -281,7 +293,7 @@ impl Admin {
     }
 
     fn on_metadata_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
-        let response = match decode::<MetadataRequest<'_>>(frame, version) {
+        let response = match decode_response::<MetadataRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -305,7 +317,7 @@ impl Admin {
         frame: &[u8],
         version: i16,
     ) {
-        let response = match decode::<DescribeConfigsRequest<'_>>(frame, version) {
+        let response = match decode_response::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -318,22 +330,22 @@ impl Admin {
             }
         }
         let found = cx.model.topics.check_listing(&topics);
-        cx.model.check(found);
+        cx.model.record_if_violation(found);
         for topic in topics.values().filter(|topic| topic.configs.contains_key("retention.bytes")) {
-            (0..PARTITIONS_MAX).for_each(|index| cx.model.log((topic.id, index)).has_retention = true);
+            (0..PARTITIONS_MAX).for_each(|index| cx.model.log_model_mut((topic.id, index)).has_retention = true);
         }
         self.is_outcome_unknown = false;
     }
 
-    fn on_change_response(&mut self, cx: &mut SimClientContext<'_>, change: &Change, frame: &[u8], version: i16) {
+    fn on_change_response(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, frame: &[u8], version: i16) {
         let result = match change {
-            Change::Create { .. } => decode::<CreateTopicsRequest<'_>>(frame, version)
+            TopicChange::Create { .. } => decode_response::<CreateTopicsRequest<'_>>(frame, version)
                 .map(|response| response.topics.first().map(|topic| (topic.error_code, Some(topic.topic_id)))),
-            Change::Delete { .. } => decode::<DeleteTopicsRequest<'_>>(frame, version)
+            TopicChange::Delete { .. } => decode_response::<DeleteTopicsRequest<'_>>(frame, version)
                 .map(|response| response.responses.first().map(|topic| (topic.error_code, None))),
-            Change::AddPartitions { .. } => decode::<CreatePartitionsRequest<'_>>(frame, version)
+            TopicChange::AddPartitions { .. } => decode_response::<CreatePartitionsRequest<'_>>(frame, version)
                 .map(|response| response.results.first().map(|topic| (topic.error_code, None))),
-            Change::Set { .. } => decode::<IncrementalAlterConfigsRequest<'_>>(frame, version)
+            TopicChange::Set { .. } => decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version)
                 .map(|response| response.responses.first().map(|resource| (resource.error_code, None))),
         };
         match result {
@@ -343,8 +355,15 @@ impl Admin {
         }
     }
 
-    fn on_delete_records(&mut self, cx: &mut SimClientContext<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
-        let response = match decode::<DeleteRecordsRequest<'_>>(frame, version) {
+    fn on_delete_records(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: PartitionKey,
+        offset: i64,
+        frame: &[u8],
+        version: i16,
+    ) {
+        let response = match decode_response::<DeleteRecordsRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -360,7 +379,7 @@ impl Admin {
                         .model
                         .record_violation(format!("DeleteRecords before {offset} left the log start at {low}"));
                 }
-                cx.model.log(key).deleted(partition.low_watermark);
+                cx.model.log_model_mut(key).on_records_deleted(partition.low_watermark);
             }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
@@ -399,11 +418,11 @@ impl Client for Admin {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         match sent {
             SentRequest::Change(change) => self.on_change_response(cx, &change, frame, version),
             SentRequest::Delete { key, offset } => self.on_delete_records(cx, key, offset, frame, version),
-            SentRequest::Barrier => match decode::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
+            SentRequest::Barrier => match decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
                 Ok(response) => {
                     self.is_barrier_done = response.responses.iter().all(|resource| resource.error_code == 0)
                 }

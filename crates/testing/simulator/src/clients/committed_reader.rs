@@ -2,9 +2,9 @@
 //! write to, from the beginning.
 
 use super::txn_producer::NUMBER_HEADER;
-use super::{Client, InFlightRequests, SimClientContext, decode, is_stale_metadata_error, sessionless_fetch};
-use crate::model::{Entry, Key};
-use crate::negative_controls::Control;
+use super::{Client, InFlightRequests, SimClientContext, decode_response, is_stale_metadata_error, sessionless_fetch};
+use crate::model::{LedgerRecord, PartitionKey};
+use crate::negative_controls::InjectedBug;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use protocol::wire::Records;
@@ -17,13 +17,13 @@ use types::{ErrorCode, Monotonic, SeededRng};
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// Builds a `read_committed` Fetch request.
-pub(crate) fn committed_fetch(key: Key, epoch: i32, offset: i64) -> FetchRequest<'static> {
+pub(crate) fn committed_fetch(key: PartitionKey, epoch: i32, offset: i64) -> FetchRequest<'static> {
     FetchRequest { isolation_level: 1, ..sessionless_fetch(key, epoch, offset) }
 }
 
 /// Returns the committed records of a response from `position` on, and the next fetch offset. Like a real client, skips
 /// the transactions that the broker lists as aborted.
-pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<Entry>, i64), String> {
+pub(crate) fn committed_records(data: &PartitionData<'_>, position: i64) -> Result<(Vec<LedgerRecord>, i64), String> {
     let Records::Bytes(bytes) = &data.records else { return Ok((Vec::new(), position)) };
     let mut ended: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
     ended.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
@@ -50,7 +50,7 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
                     record_id.and_then(|value| value.first_chunk::<8>()).ok_or("a record is missing its number")?;
                 let key = record.key.and_then(|key| key.first()).ok_or("a record is missing its key")?;
                 let (record_id, is_tombstone) = (u64::from_be_bytes(*record_id), record.value.is_none());
-                entries.push(Entry { offset: record.offset.0, record_id, key: *key, is_tombstone });
+                entries.push(LedgerRecord { offset: record.offset.0, record_id, key: *key, is_tombstone });
             }
         }
     }
@@ -95,11 +95,11 @@ impl ReadCommittedConsumer {
                     .record_violation(format!("Fetch of the ledger topic at {position} failed with {other:?}"));
             }
         }
-        match committed(data, position) {
+        match committed_records(data, position) {
             Ok((entries, next)) => {
                 cx.model.counts.read_committed += entries.len() as u64;
-                let found = cx.model.transactions.read(partition, &entries);
-                cx.model.check(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
+                let found = cx.model.transactions.check_fetched_records(partition, &entries);
+                cx.model.record_if_violation(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
                 self.position = next;
                 if next == position {
                     self.next_partition(partitions);
@@ -118,7 +118,7 @@ impl Client for ReadCommittedConsumer {
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(30) as i64);
         let Some((topic_id, _)) = cx.model.transactions.topic else { return };
-        let isolation_level = i8::from(cx.control != Some(Control::UncommittedRead));
+        let isolation_level = i8::from(cx.control != Some(InjectedBug::UncommittedRead));
         let key = (topic_id, self.partition);
         let epoch = cx.model.leader_epoch(key);
         let request = FetchRequest { isolation_level, ..committed_fetch(key, epoch, self.position) };
@@ -126,8 +126,8 @@ impl Client for ReadCommittedConsumer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, context)) = self.in_flight.next() else { return };
-        match decode::<FetchRequest<'_>>(frame, version) {
+        let Some((version, context)) = self.in_flight.pop_oldest() else { return };
+        match decode_response::<FetchRequest<'_>>(frame, version) {
             Ok(response) => match response.responses.first().and_then(|topic| topic.partitions.first()) {
                 Some(data) => self.on_partition_data(cx, context, data),
                 None => cx

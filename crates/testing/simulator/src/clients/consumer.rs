@@ -1,7 +1,9 @@
 //! A consumer that reads all partitions from the beginning using a fetch session, and occasionally sends ListOffsets.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random};
-use crate::model::{Key, OffsetLowerBounds, RiskyScenario};
+use super::{
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error, pick_random,
+};
+use crate::model::{OffsetLowerBounds, PartitionKey, RiskyScenario};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -19,9 +21,9 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 enum SentRequest {
     /// A Fetch request. For each partition in the fetch session, holds the fetch offset and the lowest high watermark
     /// and log start offset that the response may report.
-    Fetch(BTreeMap<Key, (i64, OffsetLowerBounds)>),
+    Fetch(BTreeMap<PartitionKey, (i64, OffsetLowerBounds)>),
     Offsets {
-        key: Key,
+        key: PartitionKey,
         time: i64,
         lower_bound: OffsetLowerBounds,
     },
@@ -32,11 +34,11 @@ pub(crate) struct Consumer {
     rng: SeededRng,
     in_flight: InFlightRequests<SentRequest>,
     version: i16,
-    positions: BTreeMap<Key, i64>,
+    positions: BTreeMap<PartitionKey, i64>,
     /// The fetch session ID and the epoch of its next request.
     session: (i32, i32),
     /// The partitions in the fetch session, with the fetch offsets last sent.
-    session_offsets: BTreeMap<Key, i64>,
+    session_offsets: BTreeMap<PartitionKey, i64>,
     idle_until: Monotonic,
 }
 
@@ -61,7 +63,7 @@ impl Consumer {
 
     fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter();
-        let keys: Vec<Key> =
+        let keys: Vec<PartitionKey> =
             topics.flat_map(|(_, topic)| (0..topic.partitions).map(|index| (topic.id, index))).collect();
         if keys.is_empty()
             || keys.iter().any(|key| !self.positions.contains_key(key))
@@ -69,7 +71,7 @@ impl Consumer {
         {
             self.positions.retain(|key, _| keys.contains(key));
             for key in keys {
-                let start = cx.model.log(key).log_start();
+                let start = cx.model.log_model_mut(key).log_start();
                 self.positions.entry(key).or_insert(start);
             }
             // This client changes the set of partitions only by starting a new session.
@@ -91,7 +93,7 @@ impl Consumer {
         };
         let mut floors = BTreeMap::new();
         for (key, position) in &self.positions {
-            floors.insert(*key, (*position, cx.model.log(*key).lower_bounds()));
+            floors.insert(*key, (*position, cx.model.log_model_mut(*key).lower_bounds()));
             if self.session_offsets.insert(*key, *position) == Some(*position) {
                 continue;
             }
@@ -117,7 +119,7 @@ impl Consumer {
 
     /// Fetches a single partition, because each may have a different leader.
     fn fetch_one_partition(&mut self, cx: &mut SimClientContext<'_>) {
-        let all: Vec<(Key, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
+        let all: Vec<(PartitionKey, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
         let Some((key, position)) = pick_random(&mut self.rng, &all).copied() else { return };
         let request = FetchRequest {
             max_wait_ms: self.rng.below(500) as i32,
@@ -125,18 +127,18 @@ impl Consumer {
             isolation_level: self.rng.below(2) as i8,
             ..sessionless_fetch(key, cx.model.leader_epoch(key), position)
         };
-        let floors = BTreeMap::from([(key, (position, cx.model.log(key).lower_bounds()))]);
+        let floors = BTreeMap::from([(key, (position, cx.model.log_model_mut(key).lower_bounds()))]);
         self.in_flight.send(cx, self.version, &request, SentRequest::Fetch(floors));
     }
 
     /// Returns whether the consumer has positions for deleted partitions.
-    fn has_stale_positions(&self, keys: &[Key]) -> bool {
+    fn has_stale_positions(&self, keys: &[PartitionKey]) -> bool {
         self.positions.keys().any(|key| !keys.contains(key))
     }
 
     fn send_list_offsets(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
-        let all: Vec<(String, Key)> = topics
+        let all: Vec<(String, PartitionKey)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
@@ -156,14 +158,14 @@ impl Consumer {
             timeout_ms: 30_000,
             ..ListOffsetsRequest::default()
         };
-        let lower_bound = cx.model.log(key).lower_bounds();
+        let lower_bound = cx.model.log_model_mut(key).lower_bounds();
         self.in_flight.send(cx, 7, &request, SentRequest::Offsets { key, time, lower_bound });
     }
 
-    fn fetched(
+    fn on_fetch_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        requested: &BTreeMap<Key, (i64, OffsetLowerBounds)>,
+        requested: &BTreeMap<PartitionKey, (i64, OffsetLowerBounds)>,
         response: &FetchResponse<'_>,
     ) {
         match ErrorCode::from_code(response.error_code) {
@@ -198,13 +200,13 @@ impl Consumer {
     fn on_partition_data(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: Key,
+        key: PartitionKey,
         position: i64,
         floor: OffsetLowerBounds,
         data: &PartitionData<'_>,
     ) {
         let code = ErrorCode::from_code(data.error_code);
-        let is_doomed = cx.model.log(key).is_being_deleted;
+        let is_doomed = cx.model.log_model_mut(key).is_being_deleted;
         match code {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return self.on_out_of_range(cx, key, position),
@@ -217,14 +219,14 @@ impl Consumer {
             other => return cx.model.record_violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
         }
         let records = match &data.records {
-            Records::Bytes(bytes) => read(bytes, position),
+            Records::Bytes(bytes) => parse_records_from(bytes, position),
             Records::Null | Records::Spliced(_) => Ok(Vec::new()),
         };
         match records {
             Ok(records) => {
                 cx.model.counts.read += records.len() as u64;
                 let bounds = (data.high_watermark, data.log_start_offset);
-                let found = cx.model.log(key).read(floor, position, bounds, &records);
+                let found = cx.model.log_model_mut(key).check_fetched_records(floor, position, bounds, &records);
                 cx.model.check_log(found.map_err(|reason| format!("{} {key:?}: {reason}", self.in_flight.name)));
                 if let Some((last, _)) = records.last() {
                     self.positions.insert(key, last + 1);
@@ -238,8 +240,8 @@ impl Consumer {
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE`, which is only valid if the log start offset has passed `position`.
-    fn on_out_of_range(&mut self, cx: &mut SimClientContext<'_>, key: Key, position: i64) {
-        let log = cx.model.log(key);
+    fn on_out_of_range(&mut self, cx: &mut SimClientContext<'_>, key: PartitionKey, position: i64) {
+        let log = cx.model.log_model_mut(key);
         if position >= log.delete_records_offset && !log.has_retention && !log.is_being_deleted && !cx.model.is_corrupt
         {
             cx.model.record_violation(format!(
@@ -248,7 +250,7 @@ impl Consumer {
         }
         // The exact log start offset is unknown, but it cannot exceed the highest offset requested by DeleteRecords, so
         // resume there. Any records that this skips are read at the end of the run.
-        let start = cx.model.log(key).delete_records_offset;
+        let start = cx.model.log_model_mut(key).delete_records_offset;
         self.positions.insert(key, start.max(position + 1));
         self.reset_session();
     }
@@ -256,20 +258,20 @@ impl Consumer {
     fn on_listed_offset(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: Key,
+        key: PartitionKey,
         time: i64,
         floor: OffsetLowerBounds,
         listed: (i16, i64),
     ) {
         match ErrorCode::from_code(listed.0) {
             Some(ErrorCode::None) => {
-                let log = cx.model.log(key);
+                let log = cx.model.log_model_mut(key);
                 let found = if time == LATEST_TIMESTAMP {
                     log.check_bounds(floor, Some(listed.1), None)
                 } else {
                     log.check_bounds(floor, None, Some(listed.1))
                 };
-                cx.model.check(found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")));
+                cx.model.record_if_violation(found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")));
             }
             Some(ErrorCode::OffsetNotAvailable) => cx.model.scenarios.counts.record(RiskyScenario::NewLeaderNotReady),
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
@@ -280,7 +282,7 @@ impl Consumer {
 }
 
 /// Returns the offset and value of each record in a response, from `position` on.
-pub(crate) fn read(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, String> {
+pub(crate) fn parse_records_from(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, String> {
     let mut records = Vec::new();
     let mut scratch = Vec::new();
     // The last batch may be incomplete.
@@ -309,21 +311,25 @@ impl Client for Consumer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         match sent {
-            SentRequest::Fetch(requested) => match decode::<FetchRequest<'_>>(frame, version) {
-                Ok(response) => self.fetched(cx, &requested, &response),
+            SentRequest::Fetch(requested) => match decode_response::<FetchRequest<'_>>(frame, version) {
+                Ok(response) => self.on_fetch_response(cx, &requested, &response),
                 Err(reason) => cx.model.record_violation(reason),
             },
-            SentRequest::Offsets { key, time, lower_bound } => match decode::<ListOffsetsRequest<'_>>(frame, version) {
-                Ok(response) => match response.topics.first().and_then(|topic| topic.partitions.first()) {
-                    Some(listed) => {
-                        self.on_listed_offset(cx, key, time, lower_bound, (listed.error_code, listed.offset))
-                    }
-                    None => cx.model.record_violation("the ListOffsets response is missing its partition".to_owned()),
-                },
-                Err(reason) => cx.model.record_violation(reason),
-            },
+            SentRequest::Offsets { key, time, lower_bound } => {
+                match decode_response::<ListOffsetsRequest<'_>>(frame, version) {
+                    Ok(response) => match response.topics.first().and_then(|topic| topic.partitions.first()) {
+                        Some(listed) => {
+                            self.on_listed_offset(cx, key, time, lower_bound, (listed.error_code, listed.offset))
+                        }
+                        None => {
+                            cx.model.record_violation("the ListOffsets response is missing its partition".to_owned())
+                        }
+                    },
+                    Err(reason) => cx.model.record_violation(reason),
+                }
+            }
         }
     }
 
@@ -339,7 +345,7 @@ impl Client for Consumer {
 }
 
 /// Builds a sessionless Fetch request for one partition. An `epoch` of -1 matches any leader epoch.
-pub(crate) fn sessionless_fetch((topic_id, index): Key, epoch: i32, offset: i64) -> FetchRequest<'static> {
+pub(crate) fn sessionless_fetch((topic_id, index): PartitionKey, epoch: i32, offset: i64) -> FetchRequest<'static> {
     FetchRequest {
         replica_id: -1,
         max_wait_ms: 0,

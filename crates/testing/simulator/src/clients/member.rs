@@ -1,8 +1,8 @@
 //! Simulated clients that commit offsets. There are two kinds: members of a classic consumer group, which take part in
 //! rebalances, and standalone clients that each commit to their own group.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode};
-use crate::model::Handle;
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response};
+use crate::model::CommitHandle;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -21,7 +21,13 @@ const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 8;
 
 /// Builds an OffsetCommit request for one partition of [`TOPIC`].
-fn commit(group: &str, member: (i32, &str), partition: i32, offset: i64, tag: &str) -> OffsetCommitRequest<'static> {
+fn offset_commit_request(
+    group: &str,
+    member: (i32, &str),
+    partition: i32,
+    offset: i64,
+    tag: &str,
+) -> OffsetCommitRequest<'static> {
     OffsetCommitRequest {
         group_id: Cow::Owned(group.to_owned()),
         generation_id_or_member_epoch: member.0,
@@ -59,14 +65,14 @@ pub(crate) fn fetch_offsets(group: &str, partitions: i32) -> OffsetFetchRequest<
     }
 }
 
-fn partitions(cx: &SimClientContext<'_>) -> i32 {
+fn partition_count(cx: &SimClientContext<'_>) -> i32 {
     cx.model.topics.get(TOPIC).map_or(0, |topic| topic.partitions)
 }
 
 /// Returns the highest end offset observed for a partition of [`TOPIC`].
-fn position(cx: &mut SimClientContext<'_>, partition: i32) -> Option<i64> {
+fn max_seen_end_offset(cx: &mut SimClientContext<'_>, partition: i32) -> Option<i64> {
     let id = cx.model.topics.get(TOPIC)?.id;
-    Some(cx.model.log((id, partition)).max_seen_high_watermark())
+    Some(cx.model.log_model_mut((id, partition)).max_seen_high_watermark())
 }
 
 /// Returns whether a coordinator error is retriable.
@@ -83,8 +89,13 @@ fn is_retriable(code: Option<ErrorCode>) -> bool {
 }
 
 /// Applies an OffsetCommit response to the model and returns its error code. Shared by all committing clients.
-fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: &Handle) -> Option<ErrorCode> {
-    let response = match decode::<OffsetCommitRequest<'_>>(frame, version) {
+fn apply_commit_response(
+    cx: &mut SimClientContext<'_>,
+    frame: &[u8],
+    version: i16,
+    handle: &CommitHandle,
+) -> Option<ErrorCode> {
+    let response = match decode_response::<OffsetCommitRequest<'_>>(frame, version) {
         Ok(response) => response,
         Err(reason) => {
             cx.model.record_violation(reason);
@@ -118,7 +129,7 @@ pub(crate) fn on_offset_fetch(
     group: &str,
     requested_at: u64,
 ) {
-    let response = match decode::<OffsetFetchRequest<'_>>(frame, version) {
+    let response = match decode_response::<OffsetFetchRequest<'_>>(frame, version) {
         Ok(response) => response,
         Err(reason) => return cx.model.record_violation(reason),
     };
@@ -133,8 +144,8 @@ pub(crate) fn on_offset_fetch(
     for partition in found.topics.iter().flat_map(|topic| &topic.partitions) {
         let tag = partition.metadata.as_deref().unwrap_or_default();
         let found = (partition.committed_offset, tag);
-        let result = cx.model.groups.read(group, TOPIC, partition.partition_index, found, requested_at);
-        cx.model.check(result);
+        let result = cx.model.groups.check_fetched_offset(group, TOPIC, partition.partition_index, found, requested_at);
+        cx.model.record_if_violation(result);
     }
 }
 
@@ -143,7 +154,7 @@ enum SentRequest {
     Sync(i32),
     Heartbeat,
     Leave,
-    Commit(Handle),
+    Commit(CommitHandle),
     OffsetFetch(u64),
 }
 
@@ -178,7 +189,7 @@ impl Member {
         }
     }
 
-    fn join(&mut self, cx: &mut SimClientContext<'_>) {
+    fn send_join_group(&mut self, cx: &mut SimClientContext<'_>) {
         let request = JoinGroupRequest {
             group_id: Cow::Borrowed(GROUP),
             session_timeout_ms: 10_000,
@@ -196,7 +207,7 @@ impl Member {
         self.in_flight.send(cx, 7, &request, SentRequest::Join);
     }
 
-    fn sync(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[(String, Vec<i32>)]) {
+    fn send_sync_group(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[(String, Vec<i32>)]) {
         let assignments = assignment.iter().map(|(member, partitions)| SyncGroupRequestAssignment {
             member_id: Cow::Borrowed(member.as_str()),
             assignment: Cow::Owned(partitions.iter().flat_map(|partition| partition.to_be_bytes()).collect()),
@@ -238,13 +249,13 @@ impl Member {
             }
             1..=12 if !owned.is_empty() && !cx.is_ending => {
                 let partition = owned[self.rng.below(owned.len() as u64) as usize];
-                let Some(offset) = position(cx, partition) else { return };
+                let Some(offset) = max_seen_end_offset(cx, partition) else { return };
                 let (handle, tag) = cx.model.groups.on_commit_sent(GROUP, TOPIC, partition, offset, cx.step);
-                let request = commit(GROUP, (generation, &self.id), partition, offset, &tag);
+                let request = offset_commit_request(GROUP, (generation, &self.id), partition, offset, &tag);
                 self.in_flight.send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
             }
             13..=16 if !cx.is_ending => {
-                let request = fetch_offsets(GROUP, partitions(cx));
+                let request = fetch_offsets(GROUP, partition_count(cx));
                 self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
             }
             _ => self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64),
@@ -258,7 +269,7 @@ impl Member {
                 let mut assignments: Vec<(String, Vec<i32>)> =
                     response.members.iter().map(|member| (member.member_id.to_string(), Vec::new())).collect();
                 if response.leader == response.member_id && !assignments.is_empty() {
-                    for partition in 0..partitions(cx) {
+                    for partition in 0..partition_count(cx) {
                         let to = partition as usize % assignments.len();
                         assignments[to].1.push(partition);
                     }
@@ -294,7 +305,7 @@ impl Member {
         cx.model.counts.assignments += 1;
         for partition in &owned {
             let found = cx.model.groups.record_assignment(GROUP, generation, *partition, &self.id);
-            cx.model.check(found);
+            cx.model.record_if_violation(found);
         }
         self.state = State::Stable(generation, owned);
     }
@@ -303,12 +314,12 @@ impl Member {
 impl Client for Member {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partitions(cx) == 0 {
+        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partition_count(cx) == 0 {
             return;
         }
         match std::mem::replace(&mut self.state, State::Unjoined) {
-            State::Unjoined | State::Joining | State::Syncing => self.join(cx),
-            State::Joined(generation, assignments) => self.sync(cx, generation, &assignments),
+            State::Unjoined | State::Joining | State::Syncing => self.send_join_group(cx),
+            State::Joined(generation, assignments) => self.send_sync_group(cx, generation, &assignments),
             State::Stable(generation, owned) => {
                 self.act_when_stable(cx, generation, &owned);
                 self.state = State::Stable(generation, owned);
@@ -317,20 +328,20 @@ impl Client for Member {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         let code = match sent {
-            SentRequest::Join => match decode::<JoinGroupRequest<'_>>(frame, version) {
+            SentRequest::Join => match decode_response::<JoinGroupRequest<'_>>(frame, version) {
                 Ok(response) => return self.on_join_response(cx, &response),
                 Err(reason) => return cx.model.record_violation(reason),
             },
-            SentRequest::Sync(generation) => match decode::<SyncGroupRequest<'_>>(frame, version) {
+            SentRequest::Sync(generation) => match decode_response::<SyncGroupRequest<'_>>(frame, version) {
                 Ok(response) if response.error_code == 0 => {
                     return self.on_sync_response(cx, generation, &response.assignment);
                 }
                 Ok(response) => ErrorCode::from_code(response.error_code),
                 Err(reason) => return cx.model.record_violation(reason),
             },
-            SentRequest::Heartbeat => match decode::<HeartbeatRequest<'_>>(frame, version) {
+            SentRequest::Heartbeat => match decode_response::<HeartbeatRequest<'_>>(frame, version) {
                 Ok(response) => ErrorCode::from_code(response.error_code),
                 Err(reason) => return cx.model.record_violation(reason),
             },
@@ -339,7 +350,7 @@ impl Client for Member {
                 self.state = State::Unjoined;
                 return;
             }
-            SentRequest::Commit(handle) => committed(cx, frame, version, &handle),
+            SentRequest::Commit(handle) => apply_commit_response(cx, frame, version, &handle),
             SentRequest::OffsetFetch(requested_at) => return on_offset_fetch(cx, frame, version, GROUP, requested_at),
         };
         if code != Some(ErrorCode::None) {
@@ -383,7 +394,7 @@ impl SimOffsetCommitter {
 impl Client for SimOffsetCommitter {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        let count = partitions(cx);
+        let count = partition_count(cx);
         if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 1 || cx.now < self.idle_until || count == 0 {
             return;
         }
@@ -393,19 +404,19 @@ impl Client for SimOffsetCommitter {
             return self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
         }
         let partition = self.rng.below(u64::from(count.unsigned_abs())) as i32;
-        let Some(offset) = position(cx, partition) else { return };
+        let Some(offset) = max_seen_end_offset(cx, partition) else { return };
         let (handle, tag) = cx.model.groups.on_commit_sent(&self.group, TOPIC, partition, offset, cx.step);
         self.in_flight.send(
             cx,
             COMMIT_VERSION,
-            &commit(&self.group, (-1, ""), partition, offset, &tag),
+            &offset_commit_request(&self.group, (-1, ""), partition, offset, &tag),
             SentRequest::Commit(handle),
         );
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        match self.in_flight.next() {
-            Some((version, SentRequest::Commit(handle))) => drop(committed(cx, frame, version, &handle)),
+        match self.in_flight.pop_oldest() {
+            Some((version, SentRequest::Commit(handle))) => drop(apply_commit_response(cx, frame, version, &handle)),
             Some((version, SentRequest::OffsetFetch(requested_at))) => {
                 on_offset_fetch(cx, frame, version, &self.group, requested_at)
             }

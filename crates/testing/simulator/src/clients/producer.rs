@@ -1,9 +1,9 @@
 //! A producer. With idempotence, it keeps up to five batches in flight and, like Kafka's clients, retries them in order
 //! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, pick_random};
-use crate::model::Key;
-use crate::negative_controls::Control;
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, pick_random};
+use crate::model::PartitionKey;
+use crate::negative_controls::InjectedBug;
 use crate::options::Options;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -17,12 +17,12 @@ use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 /// The maximum number of in-flight batches: Kafka's limit for idempotent producers.
 const MAX_IN_FLIGHT: usize = 5;
 /// The Produce versions in use: one with topic IDs, and an older one with topic names.
-const VERSIONS: [i16; 2] = [13, 9];
+const PRODUCE_VERSIONS: [i16; 2] = [13, 9];
 
 /// An unacknowledged batch.
 #[derive(Clone, Debug)]
 struct Batch {
-    key: Key,
+    key: PartitionKey,
     topic: String,
     values: Vec<u64>,
     bytes: Vec<u8>,
@@ -34,7 +34,7 @@ struct Batch {
     /// The number of times that a node process had exited when the batch was created. Used to tell whether a node has
     /// restarted since then.
     prior_node_exits: u64,
-    /// The value of `LowDiskPeriods::marker` when the batch was created. Used to tell whether disk space has been low
+    /// The value of `LowDiskPeriods::current_marker` when the batch was created. Used to tell whether disk space has been low
     /// since then.
     low_disk_marker: u64,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Producer {
     acks: i16,
     /// The producer ID and epoch, once initialized.
     id: Option<(i64, i16)>,
-    sequences: BTreeMap<Key, i32>,
+    sequences: BTreeMap<PartitionKey, i32>,
     record_counter: u64,
     /// Batches to retry, in order.
     retry_queue: VecDeque<Batch>,
@@ -68,7 +68,11 @@ impl Producer {
     pub(crate) fn new(client_index: usize, options: &Options, mut rng: SeededRng) -> Producer {
         let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
-        let version = if options.allows_old_produce_versions() { VERSIONS[rng.below(2) as usize] } else { VERSIONS[0] };
+        let version = if options.allows_old_produce_versions() {
+            PRODUCE_VERSIONS[rng.below(2) as usize]
+        } else {
+            PRODUCE_VERSIONS[0]
+        };
         let acks = match rng.below(8) {
             _ if is_cluster => -1,
             0 if !idempotent => 0,
@@ -97,13 +101,13 @@ impl Producer {
     fn new_batch(&mut self, cx: &mut SimClientContext<'_>) -> Option<Batch> {
         let by_id = self.version >= 13;
         let topics = cx.model.topics.iter().filter(|(name, _)| by_id || STATIC_TOPICS.contains(name));
-        let all: Vec<(String, Key)> = topics
+        let all: Vec<(String, PartitionKey)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
         let (topic, key) = pick_random(&mut self.rng, &all)?.clone();
         let count = 1 + self.rng.below(4) as usize;
         let values: Vec<u64> = (0..count).map(|_| cx.model.next_value()).collect();
-        let named = self.id.filter(|_| cx.control != Some(Control::NotDeduplicated));
+        let named = self.id.filter(|_| cx.control != Some(InjectedBug::NotDeduplicated));
         let (id, epoch) = named.unwrap_or((-1, -1));
         let sequence = self.sequences.entry(key).or_insert(0);
         let base_sequence = if named.is_some() { *sequence } else { -1 };
@@ -121,7 +125,12 @@ impl Producer {
         let padding = if self.rng.below(6) == 0 { 4_000 } else { self.rng.below(300) as usize };
         for value in &values {
             self.record_counter += 1;
-            cx.model.log(key).write(*value, (self.client_index, id), self.record_counter, self.idempotent);
+            cx.model.log_model_mut(key).on_record_sent(
+                *value,
+                (self.client_index, id),
+                self.record_counter,
+                self.idempotent,
+            );
             let mut bytes = value.to_be_bytes().to_vec();
             bytes.resize(8 + padding, b'.');
             builder.append(&NewRecord { timestamp: cx.wall_time, value: Some(&bytes), ..NewRecord::default() });
@@ -133,20 +142,20 @@ impl Producer {
             bytes: builder.build(),
             acks: self.acks,
             is_retry: false,
-            is_first_in_partition: cx.model.log(key).max_seen_high_watermark() == 0,
+            is_first_in_partition: cx.model.log_model_mut(key).max_seen_high_watermark() == 0,
             prior_node_exits: cx.model.counts.process_exits(),
-            low_disk_marker: cx.model.low_disk_periods.marker(),
+            low_disk_marker: cx.model.low_disk_periods.current_marker(),
         })
     }
 
-    fn send(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
-        if cx.control == Some(Control::BufferReused) {
+    fn send_batch(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
+        if cx.control == Some(InjectedBug::BufferReused) {
             batch.bytes = self.retry_queue.back().map_or(batch.bytes, |newest| newest.bytes.clone());
         }
         if batch.is_retry {
             cx.model.counts.retried_batches += 1;
         }
-        let acks = if cx.control == Some(Control::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
+        let acks = if cx.control == Some(InjectedBug::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
         let request = ProduceRequest {
             transactional_id: None,
             acks,
@@ -189,7 +198,7 @@ impl Producer {
                 | ErrorCode::NotEnoughReplicas
                 | ErrorCode::NotEnoughReplicasAfterAppend,
             ) => {
-                let is_deleted = cx.model.log(batch.key).is_being_deleted;
+                let is_deleted = cx.model.log_model_mut(batch.key).is_being_deleted;
                 let is_unknown = matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
                 if is_unknown && !is_deleted && !cx.is_cluster {
                     cx.model.record_violation(format!("{code:?} for a partition of {}, which exists", batch.topic));
@@ -209,7 +218,7 @@ impl Producer {
     }
 
     fn on_acked(&mut self, cx: &mut SimClientContext<'_>, batch: &Batch, base_offset: i64) {
-        let log = cx.model.log(batch.key);
+        let log = cx.model.log_model_mut(batch.key);
         let floor = log.max_seen_high_watermark();
         let found = if batch.acks == -1 {
             log.on_acked_all(base_offset, &batch.values)
@@ -242,14 +251,14 @@ impl Producer {
         let earlier =
             self.retry_queue.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Batches for a topic that is being deleted are abandoned.
-        let is_doomed = cx.model.log(batch.key).is_being_deleted;
+        let is_doomed = cx.model.log_model_mut(batch.key).is_being_deleted;
         let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.low_disk_marker);
         let is_forgotten = batch.is_retry && cx.model.counts.process_exits() > batch.prior_node_exits;
         let is_tiered_first_retry = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
         let is_excused = is_doomed || was_rejected || is_tiered_first_retry;
         if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_corrupt && !cx.is_cluster {
             if is_forgotten {
-                cx.model.log(batch.key).assume_written(&batch.values);
+                cx.model.log_model_mut(batch.key).assume_written(&batch.values);
             } else {
                 let reason =
                     format!("{:?}: a batch with the correct next sequence was rejected as out of order", batch.key);
@@ -296,18 +305,18 @@ impl Client for Producer {
         }
         if let Some(mut batch) = self.retry_queue.pop_front() {
             batch.is_retry = true;
-            self.send(cx, batch);
+            self.send_batch(cx, batch);
         } else if !cx.is_ending
             && let Some(batch) = self.new_batch(cx)
         {
-            self.send(cx, batch);
+            self.send_batch(cx, batch);
         }
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         match sent {
-            SentRequest::Init => match decode::<InitProducerIdRequest>(frame, version) {
+            SentRequest::Init => match decode_response::<InitProducerIdRequest>(frame, version) {
                 Ok(response) if response.error_code == 0 => {
                     self.id = Some((response.producer_id, response.producer_epoch))
                 }
@@ -317,7 +326,7 @@ impl Client for Producer {
                 },
                 Err(reason) => cx.model.record_violation(reason),
             },
-            SentRequest::Batch(batch) => match decode::<ProduceRequest<'_>>(frame, version) {
+            SentRequest::Batch(batch) => match decode_response::<ProduceRequest<'_>>(frame, version) {
                 Ok(response) => match response.responses.first().and_then(|topic| topic.partition_responses.first()) {
                     Some(partition) => self.on_produce_response(cx, batch, partition),
                     None => cx.model.record_violation("the Produce response is missing its partition".to_owned()),

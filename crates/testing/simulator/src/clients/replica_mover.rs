@@ -1,8 +1,8 @@
 //! A client that moves replicas between brokers (AlterPartitionReassignments) and between a broker's log directories
 //! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
 
-use super::{Client, InFlightRequests, SimClientContext, decode, pick_random};
-use crate::model::Key;
+use super::{Client, InFlightRequests, SimClientContext, decode_response, pick_random};
+use crate::model::PartitionKey;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -19,11 +19,11 @@ const MAX_PAUSE_MS: u64 = 4_000;
 const CANCEL_ONE_IN: u64 = 6;
 
 /// The log directories of machines that have two.
-const DIRS: [&str; 2] = ["/d1", "/d2"];
+const LOG_DIRS: [&str; 2] = ["/d1", "/d2"];
 
 enum SentRequest {
     /// A partition reassignment. `None` cancels the reassignment in progress.
-    Nodes { key: Key, replicas: Option<Vec<i32>> },
+    Nodes { key: PartitionKey, replicas: Option<Vec<i32>> },
     /// A move of a replica to another log directory.
     Dir,
 }
@@ -48,14 +48,14 @@ impl SimReplicaMover {
             partitions: vec![partition],
             ..AlterReplicaLogDirTopic::default()
         };
-        let path = Cow::Borrowed(DIRS[self.rng.below(2) as usize]);
+        let path = Cow::Borrowed(LOG_DIRS[self.rng.below(2) as usize]);
         let dir = AlterReplicaLogDir { path, topics: vec![topic], ..AlterReplicaLogDir::default() };
         let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..AlterReplicaLogDirsRequest::default() };
         self.in_flight.send(cx, 2, &request, SentRequest::Dir);
     }
 
     fn on_log_dir_response(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
-        let response = match decode::<AlterReplicaLogDirsRequest<'_>>(frame, version) {
+        let response = match decode_response::<AlterReplicaLogDirsRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -99,7 +99,7 @@ impl Client for SimReplicaMover {
             .topics
             .iter()
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))));
-        let all: Vec<(String, Key)> = partitions.collect();
+        let all: Vec<(String, PartitionKey)> = partitions.collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
         if !cx.is_cluster || self.rng.below(3) == 0 {
             return self.move_to_dir(cx, name, key.1);
@@ -118,9 +118,9 @@ impl Client for SimReplicaMover {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         let SentRequest::Nodes { key, replicas } = sent else { return Self::on_log_dir_response(cx, frame, version) };
-        let response = match decode::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
+        let response = match decode_response::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -144,7 +144,7 @@ impl Client for SimReplicaMover {
                 _,
             ) => {}
             // The admin client has deleted the topic in the meantime.
-            (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log(key).is_being_deleted => {}
+            (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log_model_mut(key).is_being_deleted => {}
             (other, replicas) => {
                 let message = partition.and_then(|partition| partition.error_message.as_deref());
                 let reason = format!("reassignment of {key:?} to {replicas:?} failed with {other:?}: {message:?}");

@@ -1,10 +1,11 @@
 //! A share group member that acquires records and accepts, releases or rejects them.
 
 use super::{
-    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random, read,
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error,
+    parse_records_from, pick_random,
 };
-use crate::model::{Key, ShareFetchContext};
-use crate::negative_controls::Control;
+use crate::model::{PartitionKey, ShareFetchContext};
+use crate::negative_controls::InjectedBug;
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
 use protocol::messages::share_fetch_response::PartitionData;
@@ -18,15 +19,15 @@ const SHARE_TOPIC: &str = STATIC_TOPICS[1];
 const HEARTBEAT_MS: i64 = 2_000;
 
 /// The wire values of AcknowledgeTypes.
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+const ACK_TYPE_ACCEPT: i8 = 1;
+const ACK_TYPE_RELEASE: i8 = 2;
+const ACK_TYPE_REJECT: i8 = 3;
 
 enum SentRequest {
     Heartbeat,
-    Fetch(Key, ShareFetchContext),
+    Fetch(PartitionKey, ShareFetchContext),
     /// An offset range and its acknowledge type.
-    Acknowledge(Key, (i64, i64), i8),
+    Acknowledge(PartitionKey, (i64, i64), i8),
 }
 
 /// A share group member.
@@ -40,18 +41,18 @@ pub(crate) struct SimShareConsumer {
     /// Whether the next heartbeat must include all fields, for example because a response was lost. The coordinator
     /// resends the assignment only in response to such a full heartbeat.
     needs_full_heartbeat: bool,
-    assigned: Vec<Key>,
+    assigned: Vec<PartitionKey>,
     /// The share session: its partition and the epoch of its next request.
-    session: Option<(Key, i32)>,
+    session: Option<(PartitionKey, i32)>,
     /// Acquired offset ranges that are not yet acknowledged.
     acquired: Vec<(i64, i64)>,
     /// The partition's leader epoch when the records were fetched.
     acquired_epoch: i32,
     idle_until: Monotonic,
     /// The partitions that are fully consumed. Used at the end of the run.
-    empty: Vec<Key>,
+    empty: Vec<PartitionKey>,
     /// Describes the record that was still undelivered when a fetch last returned nothing.
-    undelivered: Option<String>,
+    undelivered_description: Option<String>,
 }
 
 impl SimShareConsumer {
@@ -70,11 +71,11 @@ impl SimShareConsumer {
             acquired_epoch: -1,
             idle_until: Monotonic(0),
             empty: Vec::new(),
-            undelivered: None,
+            undelivered_description: None,
         }
     }
 
-    fn heartbeat(&mut self, cx: &mut SimClientContext<'_>) {
+    fn send_heartbeat(&mut self, cx: &mut SimClientContext<'_>) {
         self.next_heartbeat = cx.now.plus_millis(if self.assigned.is_empty() { 100 } else { HEARTBEAT_MS });
         let request = ShareGroupHeartbeatRequest {
             group_id: Cow::Borrowed(SHARE_GROUP),
@@ -87,7 +88,7 @@ impl SimShareConsumer {
     }
 
     fn on_heartbeat_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
-        let response = match decode::<ShareGroupHeartbeatRequest<'_>>(frame, version) {
+        let response = match decode_response::<ShareGroupHeartbeatRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -121,7 +122,7 @@ impl SimShareConsumer {
             let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
             let Some(key) = pick_random(&mut self.rng, &open) else { return };
             self.session = Some((*key, 0));
-            cx.model.share_group.leave(self.client_index, false);
+            cx.model.share_group.release_member_records(self.client_index, false);
         }
         let Some((key, epoch)) = &mut self.session else { return };
         let partition = FetchPartition { partition_index: key.1, ..FetchPartition::default() };
@@ -141,20 +142,20 @@ impl SimShareConsumer {
             ..ShareFetchRequest::default()
         };
         *epoch += 1;
-        let end = cx.model.log(*key).max_seen_high_watermark();
+        let end = cx.model.log_model_mut(*key).max_seen_high_watermark();
         let context = ShareFetchContext { step: cx.step, sent_at: cx.now, epoch: cx.model.leader_epoch(*key), end };
         self.in_flight.send(cx, 2, &request, SentRequest::Fetch(*key, context));
     }
 
-    fn fetched(
+    fn on_share_fetch_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: Key,
+        key: PartitionKey,
         context: ShareFetchContext,
         frame: &[u8],
         version: i16,
     ) {
-        let response = match decode::<ShareFetchRequest<'_>>(frame, version) {
+        let response = match decode_response::<ShareFetchRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
@@ -181,13 +182,13 @@ impl SimShareConsumer {
     fn on_partition_data(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: Key,
+        key: PartitionKey,
         context: ShareFetchContext,
         data: &PartitionData<'_>,
     ) {
         let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
         let records = match &data.records {
-            Records::Bytes(bytes) => read(bytes, first),
+            Records::Bytes(bytes) => parse_records_from(bytes, first),
             Records::Null | Records::Spliced(_) => Ok(Vec::new()),
         };
         let offsets: Vec<i64> = match records {
@@ -209,7 +210,7 @@ impl SimShareConsumer {
                 context,
                 moment,
             );
-            cx.model.check(result.map_err(|reason| format!("share group, {key:?}: {reason}")));
+            cx.model.record_if_violation(result.map_err(|reason| format!("share group, {key:?}: {reason}")));
             cx.model.counts.share_acquired += (last - first + 1).unsigned_abs();
             self.acquired.push((first, last));
             self.acquired_epoch = context.epoch;
@@ -221,8 +222,8 @@ impl SimShareConsumer {
         if cx.is_ending && data.acquired_records.is_empty() && is_sure {
             // A slow share coordinator also causes empty responses, so keep fetching. A record that is never delivered
             // fails the run.
-            self.undelivered = cx.model.check_share_progress(key, context.end).err();
-            if self.undelivered.is_none() {
+            self.undelivered_description = cx.model.check_share_progress(key, context.end).err();
+            if self.undelivered_description.is_none() {
                 self.empty.push(key);
                 self.session = None;
             }
@@ -239,14 +240,18 @@ impl SimShareConsumer {
             self.acquired.push((middle + 1, last));
         }
         let ack_type = match self.rng.below(20) {
-            0..=4 if !cx.is_ending => RELEASE,
-            5 => REJECT,
-            _ => ACCEPT,
+            0..=4 if !cx.is_ending => ACK_TYPE_RELEASE,
+            5 => ACK_TYPE_REJECT,
+            _ => ACK_TYPE_ACCEPT,
         };
         let batch = acknowledge::AcknowledgementBatch {
             first_offset: first,
             last_offset: middle,
-            acknowledge_types: vec![if cx.control == Some(Control::AcceptedRedelivered) { RELEASE } else { ack_type }],
+            acknowledge_types: vec![if cx.control == Some(InjectedBug::AcceptedRedelivered) {
+                ACK_TYPE_RELEASE
+            } else {
+                ack_type
+            }],
             ..Default::default()
         };
         let partition = acknowledge::AcknowledgePartition {
@@ -264,27 +269,27 @@ impl SimShareConsumer {
             ..ShareAcknowledgeRequest::default()
         };
         *epoch += 1;
-        cx.model.share_group.on_ack_sent(*key, first, middle, ack_type != RELEASE);
+        cx.model.share_group.on_ack_sent(*key, first, middle, ack_type != ACK_TYPE_RELEASE);
         self.in_flight.send(cx, 2, &request, SentRequest::Acknowledge(*key, (first, middle), ack_type));
     }
 
     fn on_ack_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: Key,
+        key: PartitionKey,
         range: (i64, i64),
         ack_type: i8,
         frame: &[u8],
         version: i16,
     ) {
-        let response = match decode::<ShareAcknowledgeRequest<'_>>(frame, version) {
+        let response = match decode_response::<ShareAcknowledgeRequest<'_>>(frame, version) {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let code = if response.error_code == 0 { data.map_or(0, |data| data.error_code) } else { response.error_code };
         match ErrorCode::from_code(code) {
-            Some(ErrorCode::None) if ack_type == RELEASE => {}
+            Some(ErrorCode::None) if ack_type == ACK_TYPE_RELEASE => {}
             Some(ErrorCode::None) => {
                 cx.model.counts.accepted += 1;
                 cx.model.share_group.on_ack_confirmed(key, range, cx.step);
@@ -304,7 +309,7 @@ impl SimShareConsumer {
     }
 
     fn reset_session(&mut self, cx: &mut SimClientContext<'_>) {
-        cx.model.share_group.leave(self.client_index, false);
+        cx.model.share_group.release_member_records(self.client_index, false);
         self.session = None;
         self.acquired.clear();
         self.idle_until = cx.now.plus_millis(self.rng.below(50).cast_signed());
@@ -334,7 +339,7 @@ impl Client for SimShareConsumer {
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(20).cast_signed());
         if cx.now >= self.next_heartbeat {
-            self.heartbeat(cx);
+            self.send_heartbeat(cx);
         } else if self.acquired.is_empty() {
             self.fetch(cx);
         } else {
@@ -343,10 +348,10 @@ impl Client for SimShareConsumer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         match sent {
             SentRequest::Heartbeat => self.on_heartbeat_response(cx, frame, version),
-            SentRequest::Fetch(key, context) => self.fetched(cx, key, context, frame, version),
+            SentRequest::Fetch(key, context) => self.on_share_fetch_response(cx, key, context, frame, version),
             SentRequest::Acknowledge(key, range, ack_type) => {
                 self.on_ack_response(cx, key, range, ack_type, frame, version)
             }
@@ -357,13 +362,16 @@ impl Client for SimShareConsumer {
         let had_fetch_in_flight = self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Fetch(..)));
         self.needs_full_heartbeat = true;
         self.reset_session(cx);
-        cx.model.share_group.leave(self.client_index, had_fetch_in_flight);
+        cx.model.share_group.release_member_records(self.client_index, had_fetch_in_flight);
     }
 
     fn pending_work(&self) -> Option<String> {
         let is_done = !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
         (!is_done).then(|| {
-            format!("{} has not finished consuming its partitions: {:?}", self.in_flight.name, self.undelivered)
+            format!(
+                "{} has not finished consuming its partitions: {:?}",
+                self.in_flight.name, self.undelivered_description
+            )
         })
     }
 }

@@ -4,7 +4,7 @@
 //! Its connection can break, so a request may arrive late, during the next transaction. Such a request must not affect
 //! that transaction.
 
-use super::{Client, InFlightRequests, SimClientContext, decode};
+use super::{Client, InFlightRequests, SimClientContext, decode_response};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 
 /// The number of keys per producer. No two producers share a key.
-const KEYS: u8 = 6;
+const KEYS_PER_PRODUCER: u8 = 6;
 /// The transaction timeout in milliseconds. For comparison, simulated time advances by up to two seconds in one step,
 /// and wall clocks can be skewed by minutes.
 const TIMEOUT_MS: i32 = 20_000;
@@ -78,7 +78,7 @@ impl SimTxnProducer {
         self.backoff_until = cx.now.plus_millis(5 + self.rng.below(100) as i64);
     }
 
-    fn init(&mut self, cx: &mut SimClientContext<'_>) {
+    fn send_init_producer_id(&mut self, cx: &mut SimClientContext<'_>) {
         let request = InitProducerIdRequest {
             transactional_id: Some(Cow::Borrowed(&self.id)),
             transaction_timeout_ms: TIMEOUT_MS,
@@ -105,9 +105,9 @@ impl SimTxnProducer {
         *sequence += i32::try_from(count).unwrap_or(1);
         for _ in 0..count {
             let number = cx.model.next_value();
-            let key = self.number * KEYS + self.rng.below(KEYS.into()) as u8;
+            let key = self.number * KEYS_PER_PRODUCER + self.rng.below(KEYS_PER_PRODUCER.into()) as u8;
             let deletes = self.rng.below(5) == 0;
-            cx.model.transactions.write(number, transaction, partition, key, deletes);
+            cx.model.transactions.on_record_sent(number, transaction, partition, key, deletes);
             let value = vec![b'.'; self.rng.below(300) as usize];
             let headers = [Header { key: NUMBER_HEADER, value: Some(&number.to_be_bytes()) }];
             builder.append(&NewRecord {
@@ -139,7 +139,7 @@ impl SimTxnProducer {
         self.in_flight.send(cx, 13, &request, SentRequest::Batch);
     }
 
-    fn end(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
+    fn send_end_txn(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
         let (producer_id, producer_epoch) = self.producer.unwrap_or((-1, -1));
         if committed {
             cx.model.transactions.on_commit_sent(transaction);
@@ -161,11 +161,11 @@ impl SimTxnProducer {
         let Some((topic_id, partitions)) = cx.model.transactions.topic else { return };
         cx.model.transactions.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
         if let Some(committed) = current.should_commit {
-            self.end(cx, current.number, committed);
+            self.send_end_txn(cx, current.number, committed);
         } else if current.remaining_batches == 0 || cx.is_ending {
             let committed = current.batch.is_none() && self.rng.below(4) != 0;
             current.should_commit = Some(committed);
-            self.end(cx, current.number, committed);
+            self.send_end_txn(cx, current.number, committed);
         } else {
             let (partition, bytes) =
                 current.batch.take().unwrap_or_else(|| self.new_batch(cx, current.number, partitions));
@@ -260,7 +260,7 @@ impl SimTxnProducer {
     fn on_txn_complete(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
         self.current = None;
         let found = cx.model.transactions.record_outcome(transaction, committed);
-        cx.model.check(found);
+        cx.model.record_if_violation(found);
     }
 }
 
@@ -278,7 +278,7 @@ impl Client for SimTxnProducer {
         match self.current.take() {
             Some(current) if self.producer.is_some() => self.continue_transaction(cx, current),
             None if cx.is_ending => {}
-            _ if self.producer.is_none() => self.init(cx),
+            _ if self.producer.is_none() => self.send_init_producer_id(cx),
             _ => {
                 let (number, remaining_batches) = (cx.model.transactions.begin(), 1 + self.rng.below(4));
                 let (started_at, prior_clock_jumps) = (cx.now, cx.model.clock_jumps.count());
@@ -298,22 +298,22 @@ impl Client for SimTxnProducer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.next() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
         let handled = match sent {
-            SentRequest::Init => decode::<InitProducerIdRequest<'_>>(frame, version).map(|response| {
+            SentRequest::Init => decode_response::<InitProducerIdRequest<'_>>(frame, version).map(|response| {
                 self.on_init_response(cx, response.error_code, (response.producer_id, response.producer_epoch))
             }),
-            SentRequest::End => decode::<EndTxnRequest<'_>>(frame, version).map(|response| {
+            SentRequest::End => decode_response::<EndTxnRequest<'_>>(frame, version).map(|response| {
                 self.on_end_txn_response(cx, response.error_code, (response.producer_id, response.producer_epoch))
             }),
-            SentRequest::Batch => decode::<ProduceRequest<'_>>(frame, version).and_then(|response| {
+            SentRequest::Batch => decode_response::<ProduceRequest<'_>>(frame, version).and_then(|response| {
                 let response = response.responses.first().and_then(|topic| topic.partition_responses.first());
                 let code = response.ok_or("the Produce response is missing its partition")?.error_code;
                 self.on_produce_response(cx, code);
                 Ok(())
             }),
         };
-        cx.model.check(handled);
+        cx.model.record_if_violation(handled);
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {

@@ -4,7 +4,7 @@
 
 use crate::connection::SimConnection;
 use crate::machine::Machine;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
 use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
@@ -29,7 +29,7 @@ const REMOTE_METADATA_CHANNEL: usize = 8;
 /// API had its own connection.
 const FIRST_APP_CHANNEL: usize = 100;
 /// The interval between notifications that a watched node has exited, in milliseconds.
-const WATCH_INTERVAL_MS: i64 = 200;
+const EXIT_NOTIFY_INTERVAL_MS: i64 = 200;
 
 /// The network of a standalone node, in which no peer is reachable.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl PeerTransport for ProcessTransport {
 
 /// A request submitted by a node.
 struct SimPeerRequest {
-    from: usize,
+    from_machine: usize,
     channel: usize,
     port: u16,
     request: PeerRequest,
@@ -82,7 +82,7 @@ struct SimPeerRequest {
 
 /// One node's registration to be notified when another node's process exits.
 struct LivenessWatch {
-    from: usize,
+    watcher_machine: usize,
     port: u16,
     on_exit: PeerExitCallback,
     guard: Weak<()>,
@@ -99,20 +99,20 @@ struct SubmittedTraffic {
 
 type Mailbox = Arc<Mutex<SubmittedTraffic>>;
 
-fn open(mailbox: &Mailbox) -> MutexGuard<'_, SubmittedTraffic> {
+fn lock_mailbox(mailbox: &Mailbox) -> MutexGuard<'_, SubmittedTraffic> {
     mailbox.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The connections of a node for one kind of request.
 struct SimPeerChannel {
-    from: usize,
+    source_machine: usize,
     channel: usize,
     mailbox: Mailbox,
 }
 
 impl std::fmt::Debug for SimPeerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "channel {} of machine {}", self.channel, self.from)
+        write!(f, "channel {} of machine {}", self.channel, self.source_machine)
     }
 }
 
@@ -124,15 +124,16 @@ impl PeerTransport for SimPeerChannel {
             FIRST_APP_CHANNEL => FIRST_APP_CHANNEL + request.key as usize,
             channel => channel,
         };
-        let question = SimPeerRequest { from: self.from, channel, port: to.port, request, on_response };
-        open(&self.mailbox).requests.push(question);
+        let question =
+            SimPeerRequest { from_machine: self.source_machine, channel, port: to.port, request, on_response };
+        lock_mailbox(&self.mailbox).requests.push(question);
     }
 
     fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
         let watch = Arc::new(());
         let (guard, next) = (Arc::downgrade(&watch), Monotonic(0));
-        let watched = LivenessWatch { from: self.from, port: address.port, on_exit, guard, next };
-        open(&self.mailbox).watches.push(watched);
+        let watched = LivenessWatch { watcher_machine: self.source_machine, port: address.port, on_exit, guard, next };
+        lock_mailbox(&self.mailbox).watches.push(watched);
         Box::new(watch)
     }
 }
@@ -149,7 +150,7 @@ struct InFlightPeerRequest {
 }
 
 struct SimPeerConnection {
-    to: usize,
+    to_machine: usize,
     /// `None` if the destination is powered off and therefore never responds.
     connection: Option<SimConnection>,
     in_flight: VecDeque<InFlightPeerRequest>,
@@ -157,9 +158,9 @@ struct SimPeerConnection {
 }
 
 impl SimPeerConnection {
-    fn end(self, error: &PeerError) -> Option<(usize, SimConnection)> {
+    fn close_with_error(self, error: &PeerError) -> Option<(usize, SimConnection)> {
         self.in_flight.into_iter().for_each(|request| (request.on_response)(Err(error.clone())));
-        self.connection.filter(SimConnection::has_frame).map(|link| (self.to, link))
+        self.connection.filter(SimConnection::has_frame).map(|link| (self.to_machine, link))
     }
 }
 
@@ -209,18 +210,18 @@ pub(crate) struct SimNetwork {
     /// The partitioned directions, as (source, destination) machine pairs.
     blocked_links: BTreeSet<(usize, usize)>,
     delayed_fetches: Option<DelayedFetchResponses>,
-    control: Option<Control>,
+    control: Option<InjectedBug>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
     pub(crate) isr_rejections: u64,
 }
 
 impl SimNetwork {
-    pub(crate) fn new(control: Option<Control>) -> SimNetwork {
+    pub(crate) fn new(control: Option<InjectedBug>) -> SimNetwork {
         SimNetwork { control, ..SimNetwork::default() }
     }
 
-    fn channel(&self, from: usize, channel: usize) -> Arc<dyn PeerTransport> {
-        Arc::new(SimPeerChannel { from, channel, mailbox: Arc::clone(&self.mailbox) })
+    fn channel(&self, source_machine: usize, channel: usize) -> Arc<dyn PeerTransport> {
+        Arc::new(SimPeerChannel { source_machine, channel, mailbox: Arc::clone(&self.mailbox) })
     }
 
     /// Returns the transport for the internal client that a node uses for tiered storage metadata.
@@ -239,7 +240,7 @@ impl SimNetwork {
         PeerConnections {
             quorum: channel(0),
             controller: channel(1),
-            forwarding: channel(FORWARDING_CHANNEL),
+            forwarded_requests: channel(FORWARDING_CHANNEL),
             replicas: channel(REPLICATION_CHANNEL),
             transactions: channel(4),
             markers: channel(5),
@@ -254,7 +255,7 @@ impl SimNetwork {
     /// Returns the steps that are currently possible.
     pub(crate) fn possible_steps(&self) -> impl Iterator<Item = NetworkStep> {
         let of_line = |(key, line): (&PeerConnectionKey, &SimPeerConnection)| {
-            let (key, from, to) = (*key, key.0, line.to);
+            let (key, from, to) = (*key, key.0, line.to_machine);
             let arrives = |from, to| !self.blocked_links.contains(&(from, to));
             let link = line.connection.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
@@ -301,7 +302,7 @@ impl SimNetwork {
     fn receive_response(&mut self, conn_key: PeerConnectionKey) {
         let Some(line) = self.connections.get_mut(&conn_key) else { return };
         let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive_response) else {
-            return self.end(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
+            return self.close_connection(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
         };
         let InFlightPeerRequest { key, version, on_response, .. } =
             line.in_flight.pop_front().expect("a response should have a matching request");
@@ -316,8 +317,8 @@ impl SimNetwork {
         on_response(header.map(|_| body.into()).map_err(|error| PeerError::Disconnected(error.to_string())));
     }
 
-    fn end(&mut self, key: PeerConnectionKey, error: &PeerError) {
-        let left = self.connections.remove(&key).and_then(|line| line.end(error));
+    fn close_connection(&mut self, key: PeerConnectionKey, error: &PeerError) {
+        let left = self.connections.remove(&key).and_then(|line| line.close_with_error(error));
         self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
     }
 
@@ -338,7 +339,7 @@ impl SimNetwork {
         let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
         let expired: Vec<PeerConnectionKey> =
             self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
-        expired.into_iter().for_each(|key| self.end(key, &PeerError::TimedOut));
+        expired.into_iter().for_each(|key| self.close_connection(key, &PeerError::TimedOut));
         self.notify_watchers(now, machines);
         self.delayed_fetches.take_if(|delayed| delayed.released_at <= now);
         if let Some(delayed) = &mut self.delayed_fetches
@@ -348,7 +349,7 @@ impl SimNetwork {
             self.report_false_exit(machine);
         }
         loop {
-            let questions = std::mem::take(&mut open(&self.mailbox).requests);
+            let questions = std::mem::take(&mut lock_mailbox(&self.mailbox).requests);
             if questions.is_empty() {
                 return;
             }
@@ -357,26 +358,26 @@ impl SimNetwork {
     }
 
     fn send_request(&mut self, now: Monotonic, question: SimPeerRequest, machines: &mut [Machine]) {
-        let SimPeerRequest { from, channel, port, mut request, on_response } = question;
+        let SimPeerRequest { from_machine, channel, port, mut request, on_response } = question;
         if let Some(control) = self.control.filter(|_| channel == REPLICATION_CHANNEL) {
             request = control.tamper_with_fetch(request);
         }
-        let to = Machine::index_for_port(port);
-        let machine = &mut machines[to];
-        let key = (from, channel, port);
+        let to_machine = Machine::index_for_port(port);
+        let machine = &mut machines[to_machine];
+        let key = (from_machine, channel, port);
         let line = match self.connections.entry(key) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
                 let connection =
-                    machine.node.as_mut().and_then(|node| SimConnection::connect_from_node(node, port, from));
+                    machine.node.as_mut().and_then(|node| SimConnection::connect_from_node(node, port, from_machine));
                 if connection.is_none() && !machine.is_powered_off {
                     return on_response(Err(PeerError::PeerExited));
                 }
-                none.insert(SimPeerConnection { to, connection, in_flight: VecDeque::new(), correlation: 0 })
+                none.insert(SimPeerConnection { to_machine, connection, in_flight: VecDeque::new(), correlation: 0 })
             }
         };
         line.correlation += 1;
-        let frame = request.frame(line.correlation, &format!("machine-{from}"));
+        let frame = request.frame(line.correlation, &format!("machine-{from_machine}"));
         if let Some(connection) = &mut line.connection {
             connection.send(frame.expect("a node's requests should fit in a frame"));
         }
@@ -392,33 +393,33 @@ impl SimNetwork {
     /// Notifies each node that watches a peer whose process has exited, as a refused connection would. No notification
     /// is sent if the peer's machine is powered off or partitioned, because it then does not respond at all.
     fn notify_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
-        let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
+        let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
         watched.retain(|watched| watched.guard.strong_count() > 0);
         for one in watched.iter_mut().filter(|one| one.next <= now) {
-            let (from, to) = (one.from, Machine::index_for_port(one.port));
+            let (from, to) = (one.watcher_machine, Machine::index_for_port(one.port));
             let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
             if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
-                one.next = now.plus_millis(WATCH_INTERVAL_MS);
+                one.next = now.plus_millis(EXIT_NOTIFY_INTERVAL_MS);
                 // Pass `true` (the peer was listening earlier), because a simulated node always listens before it
                 // registers.
                 (one.on_exit)(true);
             }
         }
-        open(&self.mailbox).watches.append(&mut watched);
+        lock_mailbox(&self.mailbox).watches.append(&mut watched);
     }
 
     /// Tells each node that watches machine `at`, once, that the machine's process has exited, although it is still
     /// running. Returns the number of nodes notified.
     pub(crate) fn report_false_exit(&mut self, at: usize) -> u64 {
         // Release the mailbox lock before notifying, because a notified node submits requests to the same mailbox.
-        let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
+        let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
         let is_target = |one: &&LivenessWatch| one.guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
         let mut notified = 0;
         for one in watched.iter().filter(is_target) {
             (one.on_exit)(true);
             notified += 1;
         }
-        open(&self.mailbox).watches.append(&mut watched);
+        lock_mailbox(&self.mailbox).watches.append(&mut watched);
         notified
     }
 
@@ -433,39 +434,42 @@ impl SimNetwork {
     /// off.
     pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
         self.late_connections.retain(|(to, _)| *to != at);
-        open(&self.mailbox).requests.retain(|question| question.from != at);
+        lock_mailbox(&self.mailbox).requests.retain(|question| question.from_machine != at);
         let outgoing: Vec<PeerConnectionKey> = self.connections.keys().copied().filter(|key| key.0 == at).collect();
         for key in outgoing {
             let Some(line) = self.connections.remove(&key) else { continue };
             // Frames addressed to the exiting node itself are dropped. Such frames can exist because a node whose
             // controller has just become active may have sent a request to itself.
-            let left = line.connection.filter(|link| line.to != at && link.has_frame()).map(|link| (line.to, link));
+            let left = line
+                .connection
+                .filter(|link| line.to_machine != at && link.has_frame())
+                .map(|link| (line.to_machine, link));
             self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
         }
         let incoming: Vec<PeerConnectionKey> =
-            self.connections.iter().filter(|(_, line)| line.to == at).map(|(key, _)| *key).collect();
+            self.connections.iter().filter(|(_, line)| line.to_machine == at).map(|(key, _)| *key).collect();
         for key in incoming {
             match self.connections.get_mut(&key).filter(|_| is_dark) {
                 Some(line) => line.connection = None,
-                None => drop(
-                    self.connections
-                        .remove(&key)
-                        .map(|line| SimPeerConnection { connection: None, ..line }.end(&PeerError::PeerExited)),
-                ),
+                None => drop(self.connections.remove(&key).map(|line| {
+                    SimPeerConnection { connection: None, ..line }.close_with_error(&PeerError::PeerExited)
+                })),
             }
         }
     }
 
     /// Handles a node restart by resetting the connections that predate it.
     pub(crate) fn on_process_start(&mut self, at: usize) {
-        let is_old = |line: &SimPeerConnection| line.to == at && line.connection.is_none();
+        let is_old = |line: &SimPeerConnection| line.to_machine == at && line.connection.is_none();
         let old: Vec<PeerConnectionKey> =
             self.connections.iter().filter(|(_, line)| is_old(line)).map(|(key, _)| *key).collect();
-        old.into_iter().for_each(|key| self.end(key, &PeerError::Disconnected("the connection was reset".to_owned())));
+        old.into_iter().for_each(|key| {
+            self.close_connection(key, &PeerError::Disconnected("the connection was reset".to_owned()))
+        });
     }
 
     /// Partitions the network in the direction from `from` to `to`.
-    pub(crate) fn partition(&mut self, from: usize, to: usize) {
+    pub(crate) fn block_link(&mut self, from: usize, to: usize) {
         self.blocked_links.insert((from, to));
     }
 

@@ -6,7 +6,7 @@
 //! - All nodes replay the metadata log to the same state (I7).
 //! - The ISR and the ELR of each partition are consistent (I8).
 
-use super::Key;
+use super::PartitionKey;
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +24,7 @@ pub(crate) struct ReplicationInvariants {
     latest_images: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
-    partitions: BTreeMap<Key, AcknowledgedRecords>,
+    partitions: BTreeMap<PartitionKey, AcknowledgedRecords>,
 }
 
 /// The acknowledged records of one partition.
@@ -85,7 +85,7 @@ impl ReplicationInvariants {
         let key = (view.topic_id, view.partition.partition.0);
         let promised = self.partitions.entry(key).or_default();
         let durable = promised.durable_end_offsets.entry(at).or_default();
-        *durable = view.durable_end.max(*durable);
+        *durable = view.durable_end_offset.max(*durable);
         let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
         let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
         let node = NodeId(at as i32 + 1);
@@ -115,7 +115,7 @@ impl ReplicationInvariants {
 
     /// Checks the durability of a partition's records, which are acknowledged up to `end`. All nodes must have been
     /// checked since the acknowledgement.
-    pub(crate) fn check_acked_durability(&mut self, key: Key, end: i64) -> Result<(), String> {
+    pub(crate) fn check_acked_durability(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
         if end > promised.pending_end_offsets.back().map_or(promised.end, |(_, last)| *last) {
             promised.pending_end_offsets.push_back((self.committed, end));

@@ -1,29 +1,29 @@
 //! Checks that committed records are identical on all nodes and never become uncommitted. This applies to topic
 //! partitions (I5) and to the metadata log (I9).
 
-use super::Key;
+use super::PartitionKey;
 use raft_runtime::Status;
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset};
 
 /// The records that nodes have considered committed.
 #[derive(Debug, Default)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedRecords {
     /// For each high watermark that a replica had, the leader epoch of the record before it.
-    epochs: BTreeMap<Key, BTreeMap<Offset, LeaderEpoch>>,
+    epochs: BTreeMap<PartitionKey, BTreeMap<Offset, LeaderEpoch>>,
     /// The last quorum status of each running node.
-    statuses: BTreeMap<NodeId, Status>,
+    quorum_statuses: BTreeMap<NodeId, Status>,
     /// The highest end offset that each node's metadata log has reached.
     max_end_offsets: BTreeMap<NodeId, Offset>,
     /// The highest high watermark of the metadata log, and the epoch in which it was first seen.
     metadata: (Offset, LeaderEpoch),
 }
 
-impl Committed {
+impl CommittedRecords {
     /// Checks that a replica's committed records match those of the other replicas. `end` is the end offset of its
     /// committed records, and `epoch` is the leader epoch of the last one. Comparing epochs is enough, because logs
     /// with the same epoch at an offset are identical up to that offset.
-    pub(crate) fn check_replica(&mut self, key: Key, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+    pub(crate) fn check_replica(&mut self, key: PartitionKey, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
         let known = self.epochs.entry(key).or_default();
         if known.get(&end) == Some(&epoch) {
             return Ok(());
@@ -48,7 +48,7 @@ impl Committed {
         }
         let furthest = self.max_end_offsets.entry(node).or_insert(log_end);
         *furthest = log_end.max(*furthest);
-        let before = self.statuses.remove(&node).unwrap_or_else(|| now.clone());
+        let before = self.quorum_statuses.remove(&node).unwrap_or_else(|| now.clone());
         if epoch < before.epoch || high_watermark < before.high_watermark {
             let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
             return Err(format!("I9: node {node} regressed from {was} to {epoch} and {high_watermark}"));
@@ -73,13 +73,13 @@ impl Committed {
             }
             self.metadata = (high_watermark, epoch);
         }
-        self.statuses.insert(node, now);
+        self.quorum_statuses.insert(node, now);
         Ok(log_end < before.log_end)
     }
 
     /// Forgets an exited node's status, because it must relearn the high watermark after a restart.
     pub(crate) fn on_node_exit(&mut self, node: NodeId) {
-        self.statuses.remove(&node);
+        self.quorum_statuses.remove(&node);
     }
 
     fn has_majority(&self, status: &Status, end: Offset) -> bool {

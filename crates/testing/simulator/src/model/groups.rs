@@ -18,7 +18,7 @@ type CommitKey = (String, String, i32);
 
 /// All groups.
 #[derive(Debug, Default)]
-pub(crate) struct Groups {
+pub(crate) struct ConsumerGroupsModel {
     commits: BTreeMap<CommitKey, Vec<Commit>>,
     /// The highest acknowledged offset commit of any group, by topic and partition.
     max_committed: BTreeMap<String, BTreeMap<i32, i64>>,
@@ -28,12 +28,12 @@ pub(crate) struct Groups {
 
 /// A handle to an in-flight commit.
 #[derive(Clone, Debug)]
-pub(crate) struct Handle {
+pub(crate) struct CommitHandle {
     register: CommitKey,
     index: usize,
 }
 
-impl Groups {
+impl ConsumerGroupsModel {
     /// Records a commit that is about to be sent. Returns its handle and the commit metadata that identifies it.
     pub(crate) fn on_commit_sent(
         &mut self,
@@ -42,16 +42,16 @@ impl Groups {
         partition: i32,
         offset: i64,
         step: u64,
-    ) -> (Handle, String) {
+    ) -> (CommitHandle, String) {
         self.next_tag += 1;
         let tag = format!("c{}", self.next_tag);
         let register = (group.to_owned(), topic.to_owned(), partition);
         let commits = self.commits.entry(register.clone()).or_default();
         commits.push(Commit { offset, tag: tag.clone(), sent_step: step, acked_step: None, is_rejected: false });
-        (Handle { register, index: commits.len() - 1 }, tag)
+        (CommitHandle { register, index: commits.len() - 1 }, tag)
     }
 
-    pub(crate) fn on_commit_acked(&mut self, handle: &Handle, step: u64) {
+    pub(crate) fn on_commit_acked(&mut self, handle: &CommitHandle, step: u64) {
         if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
             commit.acked_step = Some(step);
             let (_, topic, partition) = &handle.register;
@@ -72,7 +72,7 @@ impl Groups {
     }
 
     /// Marks a commit as definitely not applied.
-    pub(crate) fn on_commit_rejected(&mut self, handle: &Handle) {
+    pub(crate) fn on_commit_rejected(&mut self, handle: &CommitHandle) {
         if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
             commit.is_rejected = true;
         }
@@ -80,7 +80,7 @@ impl Groups {
 
     /// Checks a committed offset returned for a request sent at step `sent_step`. It must come from the last acknowledged
     /// commit, or from one that may have been applied later.
-    pub(crate) fn read(
+    pub(crate) fn check_fetched_offset(
         &self,
         group: &str,
         topic: &str,

@@ -1,7 +1,9 @@
 //! Records the history of one replicated partition in the history checker's format. The model already checks each
 //! response as it arrives; the history checker provides an independent second check.
 
-use history_checker::{Acks, AnomalyKind, Event, ProduceOutcome, RecordRun, Span, Tick, UNKNOWN_PRODUCER, Value};
+use history_checker::{
+    Acks, AnomalyKind, Event, ProduceOutcome, RecordRun, RecordValueId, Span, Tick, UNKNOWN_PRODUCER,
+};
 use std::collections::BTreeMap;
 
 /// The partition number used in events. Each partition has a separate history.
@@ -9,7 +11,7 @@ const PARTITION: i32 = 0;
 
 /// A source of records. Records from the same source must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum RecordSource {
     /// An idempotent producer and its producer ID at the time.
     Producer(usize, i64),
     /// A single record from a non-idempotent producer, which has no ordering guarantee.
@@ -20,9 +22,9 @@ pub(super) enum Source {
 pub(super) struct HistoryRecorder {
     events: Vec<Event>,
     /// The identifier of each source's next record.
-    next: BTreeMap<Source, Value>,
+    next: BTreeMap<RecordSource, RecordValueId>,
     /// The identifier of each record, and when it was first sent.
-    sent: BTreeMap<u64, (Value, Tick)>,
+    sent_records: BTreeMap<u64, (RecordValueId, Tick)>,
 }
 
 impl HistoryRecorder {
@@ -35,21 +37,21 @@ impl HistoryRecorder {
         Span { invoked, completed: self.now() + 1 }
     }
 
-    pub(super) fn write(&mut self, value: u64, source: Source) {
+    pub(super) fn on_record_sent(&mut self, value: u64, source: RecordSource) {
         let (producer, invoked) = (self.next.len() as u32, self.now());
-        let next = self.next.entry(source).or_insert(Value { producer, counter: 0 });
+        let next = self.next.entry(source).or_insert(RecordValueId { producer, counter: 0 });
         let name = *next;
         next.counter += 1;
-        self.sent.insert(value, (name, invoked));
+        self.sent_records.insert(value, (name, invoked));
         self.record_produce(Span { invoked, completed: Tick::MAX }, name, ProduceOutcome::Unknown);
     }
 
     pub(super) fn record_ack(&mut self, offset: i64, value: u64) {
-        let (name, invoked) = self.sent[&value];
+        let (name, invoked) = self.sent_records[&value];
         self.record_produce(self.span_since(invoked), name, ProduceOutcome::Acked { base: offset });
     }
 
-    fn record_produce(&mut self, span: Span, first_value: Value, outcome: ProduceOutcome) {
+    fn record_produce(&mut self, span: Span, first_value: RecordValueId, outcome: ProduceOutcome) {
         self.events.push(Event::Produced {
             span,
             partition: PARTITION,
@@ -60,14 +62,17 @@ impl HistoryRecorder {
         });
     }
 
-    pub(super) fn read(&mut self, invoked: Tick, high_watermark: i64, records: &[(i64, u64)]) {
+    pub(super) fn on_records_read(&mut self, invoked: Tick, high_watermark: i64, records: &[(i64, u64)]) {
         let (span, runs) = (self.span_since(invoked), self.to_record_runs(records));
         self.events.push(Event::Read { span, partition: PARTITION, high_watermark, runs });
     }
 
     fn to_record_runs(&self, records: &[(i64, u64)]) -> Vec<RecordRun> {
-        let name =
-            |value| self.sent.get(value).map_or(Value { producer: UNKNOWN_PRODUCER, counter: 0 }, |(name, _)| *name);
+        let name = |value| {
+            self.sent_records
+                .get(value)
+                .map_or(RecordValueId { producer: UNKNOWN_PRODUCER, counter: 0 }, |(name, _)| *name)
+        };
         records
             .iter()
             .map(|(offset, value)| RecordRun { offset: *offset, first_value: name(value), count: 1 })

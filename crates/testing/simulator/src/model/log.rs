@@ -1,6 +1,6 @@
 //! The model of one partition's log.
 
-use super::history::{HistoryRecorder, Source};
+use super::history::{HistoryRecorder, RecordSource};
 use history_checker::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,12 +29,12 @@ pub(crate) struct LogModel {
     stable_records: BTreeMap<i64, u64>,
     offsets: BTreeMap<u64, i64>,
     /// Records acknowledged with acks=all. They must not be lost.
-    acked_all: BTreeMap<i64, u64>,
+    acks_all_records: BTreeMap<i64, u64>,
     /// Records acknowledged with acks=1 since the last power loss.
-    acked_leader: BTreeMap<i64, u64>,
+    acks_leader_records: BTreeMap<i64, u64>,
     /// Records that are known to have been written since the last power loss, but whose offsets no client has learned.
     /// The log must contain these records, unless records have been deleted from it.
-    assumed_written: BTreeSet<u64>,
+    assumed_written_records: BTreeSet<u64>,
     high_watermark: i64,
     log_start: i64,
     /// The high watermark and log start offset last seen in the node's internal state.
@@ -71,11 +71,12 @@ impl LogModel {
     }
 
     /// Registers a record that is about to be sent.
-    pub(crate) fn write(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
+    pub(crate) fn on_record_sent(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
         self.sent_records.insert(value, SentRecord { send_order: (producer, order), idempotent });
         if let Some(transcript) = &mut self.history {
-            let source = if idempotent { Source::Producer(producer.0, producer.1) } else { Source::Record(value) };
-            transcript.write(value, source);
+            let source =
+                if idempotent { RecordSource::Producer(producer.0, producer.1) } else { RecordSource::Record(value) };
+            transcript.on_record_sent(value, source);
         }
     }
 
@@ -95,7 +96,7 @@ impl LogModel {
 
     /// Returns the end offset of the records acknowledged with acks=all.
     pub(crate) fn acked_end_offset(&self) -> i64 {
-        self.acked_all.last_key_value().map_or(0, |(offset, _)| offset + 1)
+        self.acks_all_records.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
     /// Records the final offset of a value. Fails if it contradicts earlier observations.
@@ -126,7 +127,7 @@ impl LogModel {
     pub(crate) fn on_acked_all(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
         for (offset, value) in (base_offset..).zip(values) {
             self.record_offset(offset, *value)?;
-            self.acked_all.insert(offset, *value);
+            self.acks_all_records.insert(offset, *value);
             if let Some(transcript) = &mut self.history {
                 transcript.record_ack(offset, *value);
             }
@@ -144,13 +145,13 @@ impl LogModel {
             if let Some(known) = self.stable_records.get(&offset).filter(|known| *known != value) {
                 return Err(format!("{value} was acknowledged at offset {offset}, which holds {known}"));
             }
-            self.acked_leader.insert(offset, *value);
+            self.acks_leader_records.insert(offset, *value);
         }
         Ok(())
     }
 
     /// Checks the `records` fetched at `position`. `bounds` is the response's high watermark and log start offset.
-    pub(crate) fn read(
+    pub(crate) fn check_fetched_records(
         &mut self,
         floor: OffsetLowerBounds,
         position: i64,
@@ -159,7 +160,7 @@ impl LogModel {
     ) -> Result<(), String> {
         let (high_watermark, log_start) = bounds;
         if let Some(transcript) = &mut self.history {
-            transcript.read(floor.sent_at, high_watermark, records);
+            transcript.on_records_read(floor.sent_at, high_watermark, records);
         }
         // A new leader's high watermark lags until it catches up.
         self.check_bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
@@ -207,7 +208,7 @@ impl LogModel {
     }
 
     /// Records an acknowledged DeleteRecords.
-    pub(crate) fn deleted(&mut self, low_watermark: i64) {
+    pub(crate) fn on_records_deleted(&mut self, low_watermark: i64) {
         self.log_start = self.log_start.max(low_watermark);
     }
 
@@ -225,7 +226,7 @@ impl LogModel {
     /// Records that a batch is assumed to be in the log, because its retry was rejected as out of order after a broker
     /// restart. That rejection is only correct if the batch was already written.
     pub(crate) fn assume_written(&mut self, values: &[u64]) {
-        self.assumed_written.extend(values);
+        self.assumed_written_records.extend(values);
     }
 
     /// Checks the node's own offsets.
@@ -251,8 +252,8 @@ impl LogModel {
     /// Records a power loss, in which uncommitted records may be lost.
     pub(crate) fn on_power_loss(&mut self) {
         let committed = self.inner_high_watermark;
-        self.acked_leader.retain(|offset, _| *offset < committed);
-        self.assumed_written.clear();
+        self.acks_leader_records.retain(|offset, _| *offset < committed);
+        self.assumed_written_records.clear();
     }
 
     /// Runs the history checker against a complete read of the log. Returns the number of acknowledged records in the
@@ -264,8 +265,11 @@ impl LogModel {
     /// Checks that a complete read of the log contains every required record, once and in order.
     pub(crate) fn check_full_read(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<(), String> {
         let found: BTreeMap<i64, u64> = records.iter().copied().collect();
-        let must =
-            self.acked_all.iter().map(|entry| (entry, "all")).chain(self.acked_leader.iter().map(|entry| (entry, "1")));
+        let must = self
+            .acks_all_records
+            .iter()
+            .map(|entry| (entry, "all"))
+            .chain(self.acks_leader_records.iter().map(|entry| (entry, "1")));
         for ((offset, value), acks) in must.filter(|((offset, _), _)| **offset >= log_start) {
             match found.get(offset) {
                 Some(actual) if actual == value => {}
@@ -280,7 +284,7 @@ impl LogModel {
             }
         }
         let actual: BTreeSet<u64> = found.values().copied().collect();
-        if let Some(value) = self.assumed_written.difference(&actual).next().filter(|_| log_start == 0) {
+        if let Some(value) = self.assumed_written_records.difference(&actual).next().filter(|_| log_start == 0) {
             return Err(format!("{value} was rejected as out of order, but is not in the log"));
         }
         let mut last: BTreeMap<(usize, i64), u64> = BTreeMap::new();

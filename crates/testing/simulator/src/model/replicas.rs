@@ -2,7 +2,7 @@
 //! - The metadata quorum (I9) and each partition have at most one leader per epoch.
 //! - A leader has all acknowledged records (I2).
 
-use super::Key;
+use super::PartitionKey;
 use metadata::PartitionRegistration;
 use server::PartitionView;
 use std::collections::BTreeMap;
@@ -14,10 +14,10 @@ pub(crate) struct ObservedLeaders {
     /// The active controller of each quorum epoch.
     controllers: BTreeMap<i32, NodeId>,
     /// The epoch and machine of each partition's latest leader.
-    leaders: BTreeMap<Key, (i32, usize)>,
+    leaders: BTreeMap<PartitionKey, (i32, usize)>,
     election_count: u64,
     /// The target replicas of each partition's last acknowledged reassignment.
-    pub(crate) reassignments: BTreeMap<Key, Vec<i32>>,
+    pub(crate) reassignments: BTreeMap<PartitionKey, Vec<i32>>,
 }
 
 impl ObservedLeaders {
@@ -27,12 +27,12 @@ impl ObservedLeaders {
     }
 
     /// Returns a partition's latest leader epoch, or -1.
-    pub(crate) fn leader_epoch(&self, key: Key) -> i32 {
+    pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
         self.leaders.get(&key).map_or(-1, |(epoch, _)| *epoch)
     }
 
     /// Returns whether a partition's replicas match its last reassignment, including their order.
-    pub(crate) fn matches_reassignment(&self, key: Key, partition: &PartitionRegistration) -> bool {
+    pub(crate) fn matches_reassignment(&self, key: PartitionKey, partition: &PartitionRegistration) -> bool {
         let is = |target: &Vec<i32>| partition.replicas.iter().map(|node| node.0).eq(target.iter().copied());
         self.reassignments.get(&key).is_none_or(is)
     }
@@ -52,7 +52,7 @@ impl ObservedLeaders {
     pub(crate) fn check_partition(
         &mut self,
         at: usize,
-        key: Key,
+        key: PartitionKey,
         view: &PartitionView,
         confirmed_end: i64,
     ) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //!
 //! Scenarios are detected from the outside, from the partition and quorum state that nodes report after each step.
 
-use super::Key;
+use super::PartitionKey;
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
@@ -104,7 +104,7 @@ impl ScenarioCounts {
 
 /// The last observed state of a replica.
 #[derive(Clone, Copy, Debug)]
-struct Replica {
+struct ObservedReplica {
     is_leader: bool,
     /// Whether the replica still acts as leader after another has been elected.
     is_zombie_leader: bool,
@@ -115,7 +115,7 @@ struct Replica {
 
 /// The quorum state last reported by one node.
 #[derive(Clone, Debug, Default)]
-struct Controller {
+struct ObservedController {
     epoch: LeaderEpoch,
     is_leader: bool,
     voters: Vec<(NodeId, Uuid)>,
@@ -129,12 +129,12 @@ const MAX_QUORUM_LOG_LINES: usize = 80;
 #[derive(Debug, Default)]
 pub(crate) struct ScenarioDetector {
     pub(crate) counts: ScenarioCounts,
-    replicas: BTreeMap<(usize, Key), Replica>,
+    replicas: BTreeMap<(usize, PartitionKey), ObservedReplica>,
     /// The latest leader epoch of each partition, and the leader's log end offset when it was elected.
-    latest_elections: BTreeMap<Key, (LeaderEpoch, Offset)>,
-    high_watermarks: BTreeMap<Key, Offset>,
-    controllers: BTreeMap<usize, Controller>,
-    partitions: BTreeMap<Key, PartitionRegistration>,
+    latest_elections: BTreeMap<PartitionKey, (LeaderEpoch, Offset)>,
+    high_watermarks: BTreeMap<PartitionKey, Offset>,
+    controllers: BTreeMap<usize, ObservedController>,
+    partitions: BTreeMap<PartitionKey, PartitionRegistration>,
     /// The last inspected metadata image of each node.
     images: BTreeMap<usize, Arc<MetadataImage>>,
     /// A log of changes to each node's view of the quorum.
@@ -145,18 +145,19 @@ pub(crate) struct ScenarioDetector {
 impl ScenarioDetector {
     /// Returns whether a follower has fully truncated its log since the last check, to resume at the leader's log start
     /// offset.
-    pub(crate) fn was_fully_truncated(&self, at: usize, key: Key, view: &PartitionView) -> bool {
+    pub(crate) fn was_fully_truncated(&self, at: usize, key: PartitionKey, view: &PartitionView) -> bool {
         let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_end > before.log_end);
         has_jumped && view.log_start == view.log_end && !view.is_local_leader
     }
 
-    pub(crate) fn observe_replica(&mut self, at: usize, key: Key, view: &PartitionView) {
+    pub(crate) fn observe_replica(&mut self, at: usize, key: PartitionKey, view: &PartitionView) {
         self.counts.record_if(self.was_fully_truncated(at, key, view), RiskyScenario::FollowerFullyTruncated);
         let PartitionView { is_local_leader: is_leader, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
         let (newest, its_end) = *self.latest_elections.entry(key).or_insert((epoch, Offset(-1)));
         let is_zombie_leader = is_leader && epoch < newest;
-        let before =
-            self.replicas.insert((at, key), Replica { is_leader, is_zombie_leader, epoch, log_end, recovery_point });
+        let before = self
+            .replicas
+            .insert((at, key), ObservedReplica { is_leader, is_zombie_leader, epoch, log_end, recovery_point });
         let known = self.high_watermarks.entry(key).or_insert(Offset::ZERO);
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
         let reached = &mut self.counts;
@@ -182,7 +183,7 @@ impl ScenarioDetector {
     pub(crate) fn on_node_exit(&mut self, at: usize, is_dark: bool) {
         self.last_quorum_states.remove(&at);
         self.quorum_log.push_back(format!("node {} exited{}", at + 1, if is_dark { " (power loss)" } else { "" }));
-        let of_node: Vec<Replica> =
+        let of_node: Vec<ObservedReplica> =
             self.replicas.extract_if(.., |(node, _), _| *node == at).map(|(_, one)| one).collect();
         let has_tail = of_node.iter().any(|replica| replica.is_leader && replica.recovery_point < replica.log_end);
         self.counts.record_if(is_dark && has_tail, RiskyScenario::UnsyncedTailLost);
@@ -218,7 +219,8 @@ impl ScenarioDetector {
         let is_leader = quorum.leader == node;
         let Some(before) = self.controllers.get_mut(&at) else {
             let voters = quorum.voters.iter().map(|voter| (voter.node, voter.directory_id)).collect();
-            self.controllers.insert(at, Controller { epoch: quorum.epoch, is_leader, voters, has_restarted: false });
+            self.controllers
+                .insert(at, ObservedController { epoch: quorum.epoch, is_leader, voters, has_restarted: false });
             return;
         };
         if std::mem::take(&mut before.has_restarted) {

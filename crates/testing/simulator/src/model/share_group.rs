@@ -1,7 +1,7 @@
 //! The model of a share group's records (KIP-932). A record is acquired by one member at a time, is delivered a limited
 //! number of times, and is never redelivered after it is accepted or rejected. No record is skipped.
 
-use super::Key;
+use super::PartitionKey;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use types::Monotonic;
@@ -30,7 +30,7 @@ struct RecordAcquisition {
 }
 
 #[derive(Debug, Default)]
-struct Record {
+struct ShareRecordState {
     acquisition: Option<RecordAcquisition>,
     delivery_count: i16,
     /// The step in which the broker confirmed that the record was accepted or rejected.
@@ -42,7 +42,7 @@ struct Record {
 /// The records of the group, by partition and offset.
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroupModel {
-    records: BTreeMap<(Key, i64), Record>,
+    records: BTreeMap<(PartitionKey, i64), ShareRecordState>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost_responses: i16,
     /// The time from which every remaining record should be deliverable. Before then, a record may still be locked by a
@@ -54,7 +54,7 @@ impl ShareGroupModel {
     /// Checks and records that a member acquired offsets `first..=last` with delivery count `deliveries`.
     pub(crate) fn on_acquired(
         &mut self,
-        key: Key,
+        key: PartitionKey,
         (first, last, deliveries): (i64, i64, i16),
         member: usize,
         fetch: ShareFetchContext,
@@ -83,7 +83,7 @@ impl ShareGroupModel {
     }
 
     /// Records that a member sent an acknowledgement. `is_done` is `false` for a release.
-    pub(crate) fn on_ack_sent(&mut self, key: Key, first: i64, last: i64, is_done: bool) {
+    pub(crate) fn on_ack_sent(&mut self, key: PartitionKey, first: i64, last: i64, is_done: bool) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.acquisition = None;
             record.maybe_completed |= is_done;
@@ -91,7 +91,7 @@ impl ShareGroupModel {
     }
 
     /// Records that the broker confirmed an accept or reject.
-    pub(crate) fn on_ack_confirmed(&mut self, key: Key, (first, last): (i64, i64), step: u64) {
+    pub(crate) fn on_ack_confirmed(&mut self, key: PartitionKey, (first, last): (i64, i64), step: u64) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.completed_step.get_or_insert(step);
         }
@@ -99,7 +99,7 @@ impl ShareGroupModel {
 
     /// Records that a member disconnected or reset its share session, which allows other members to acquire the records
     /// that it held.
-    pub(crate) fn leave(&mut self, member: usize, loses_response: bool) {
+    pub(crate) fn release_member_records(&mut self, member: usize, loses_response: bool) {
         self.lost_responses = self.lost_responses.saturating_add(i16::from(loses_response));
         for record in self.records.values_mut() {
             record.acquisition = record.acquisition.filter(|acquisition| acquisition.member != member);
@@ -122,7 +122,7 @@ impl ShareGroupModel {
     }
 
     /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
-    pub(super) fn check_completed(&self, key: Key, offsets: Range<i64>) -> Result<(), String> {
+    pub(super) fn check_completed(&self, key: PartitionKey, offsets: Range<i64>) -> Result<(), String> {
         for offset in offsets {
             let record = self.records.get(&(key, offset));
             let deliveries = record.map_or(0, |record| record.delivery_count);

@@ -15,7 +15,7 @@ pub(crate) struct Topic {
 
 /// A requested topic change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum TopicChange {
     Create { name: String, partitions: i32, configs: BTreeMap<String, String> },
     Delete { name: String },
     AddPartitions { name: String, partitions: i32 },
@@ -24,13 +24,13 @@ pub(crate) enum Change {
 
 /// All topics created by clients.
 #[derive(Debug, Default)]
-pub(crate) struct Topics {
+pub(crate) struct TopicsModel {
     existing: BTreeMap<String, Topic>,
     /// A requested change whose outcome is not yet known.
-    pending_change: Option<Change>,
+    pending_change: Option<TopicChange>,
 }
 
-impl Topics {
+impl TopicsModel {
     pub(crate) fn get(&self, name: &str) -> Option<&Topic> {
         self.existing.get(name)
     }
@@ -41,24 +41,24 @@ impl Topics {
 
     /// Records a requested change. Its topic's state is uncertain until the change is acknowledged or the topics are
     /// listed.
-    pub(crate) fn on_change_sent(&mut self, change: Change) {
+    pub(crate) fn on_change_sent(&mut self, change: TopicChange) {
         self.pending_change = Some(change);
     }
 
     /// Applies the pending change after it was acknowledged.
     pub(crate) fn on_change_acked(&mut self, created: Option<Uuid>) {
         match self.pending_change.take() {
-            Some(Change::Create { name, partitions, configs }) => {
+            Some(TopicChange::Create { name, partitions, configs }) => {
                 let id = created.unwrap_or(Uuid::ZERO);
                 self.existing.insert(name, Topic { id, partitions, configs });
             }
-            Some(Change::Delete { name }) => drop(self.existing.remove(&name)),
-            Some(Change::AddPartitions { name, partitions }) => {
+            Some(TopicChange::Delete { name }) => drop(self.existing.remove(&name)),
+            Some(TopicChange::AddPartitions { name, partitions }) => {
                 if let Some(topic) = self.existing.get_mut(&name) {
                     topic.partitions = partitions;
                 }
             }
-            Some(Change::Set { name, config, value }) => {
+            Some(TopicChange::Set { name, config, value }) => {
                 if let Some(topic) = self.existing.get_mut(&name) {
                     topic.configs.insert(config, value);
                 }
@@ -80,8 +80,8 @@ impl Topics {
         self.existing.clone_from(&before);
         if let Some(change) = doubtful {
             let id = match &change {
-                Change::Create { name, .. } => found.get(name).map(|topic| topic.id),
-                Change::Delete { .. } | Change::AddPartitions { .. } | Change::Set { .. } => None,
+                TopicChange::Create { name, .. } => found.get(name).map(|topic| topic.id),
+                TopicChange::Delete { .. } | TopicChange::AddPartitions { .. } | TopicChange::Set { .. } => None,
             };
             self.pending_change = Some(change);
             self.on_change_acked(id);

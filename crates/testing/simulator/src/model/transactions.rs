@@ -27,7 +27,7 @@ struct SentRecord {
 
 /// A record that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct LedgerRecord {
     pub(crate) offset: i64,
     /// The unique number from the record's header.
     pub(crate) record_id: u64,
@@ -58,7 +58,14 @@ impl TransactionModel {
     }
 
     /// Registers a record that is about to be sent.
-    pub(crate) fn write(&mut self, number: u64, transaction: u64, partition: i32, key: u8, is_tombstone: bool) {
+    pub(crate) fn on_record_sent(
+        &mut self,
+        number: u64,
+        transaction: u64,
+        partition: i32,
+        key: u8,
+        is_tombstone: bool,
+    ) {
         self.sent_records.insert(number, SentRecord { transaction, partition, key, is_tombstone });
     }
 
@@ -78,9 +85,9 @@ impl TransactionModel {
     }
 
     /// Checks the records that a `read_committed` consumer received, in order.
-    pub(crate) fn read(&mut self, partition: i32, entries: &[Entry]) -> Result<(), String> {
+    pub(crate) fn check_fetched_records(&mut self, partition: i32, entries: &[LedgerRecord]) -> Result<(), String> {
         for entry in entries {
-            let Entry { offset, record_id, key, is_tombstone } = *entry;
+            let LedgerRecord { offset, record_id, key, is_tombstone } = *entry;
             let written = self.sent_records.get(&record_id).copied();
             let written = written
                 .filter(|known| (known.partition, known.key, known.is_tombstone) == (partition, key, is_tombstone));
@@ -105,7 +112,7 @@ impl TransactionModel {
     }
 
     /// Checks a complete read of a partition after all transactions have ended (I13, I15).
-    pub(crate) fn check_full_read(&self, partition: i32, entries: &[Entry]) -> Result<(), String> {
+    pub(crate) fn check_full_read(&self, partition: i32, entries: &[LedgerRecord]) -> Result<(), String> {
         let is_committed =
             |written: &SentRecord| self.txn_states.get(&written.transaction) == Some(&ModelTxnState::Committed);
         let mut expected: BTreeMap<u8, u64> = BTreeMap::new();

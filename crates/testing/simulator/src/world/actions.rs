@@ -35,7 +35,7 @@ pub(super) enum Action {
     DeliverLateFrame(usize),
     Disconnect(usize),
     Start(usize),
-    Stop(usize),
+    StopNode(usize),
     /// Polls the processes of the streams application.
     Application,
 }
@@ -98,7 +98,7 @@ impl World {
                 actions.push(node_task((4, NodeTask::Tasks)));
             }
             if self.is_shutting_down(node_index) {
-                actions.push((2, Action::Stop(node_index)));
+                actions.push((2, Action::StopNode(node_index)));
             }
         }
         actions.extend(self.peer_network.possible_steps().map(|hop| (6, Action::Network(hop))));
@@ -119,7 +119,7 @@ impl World {
                     actions.push((8, Action::AdvanceResponse { client, node_index }));
                 }
             }
-            if routes.next().is_some() || routes.has_closed_connection() {
+            if routes.next_ready_node().is_some() || routes.has_closed_connection() {
                 actions.push((8, Action::ReceiveResponse(client)));
             }
         }
@@ -150,7 +150,7 @@ impl World {
         }
     }
 
-    pub(super) async fn execute(&mut self, action: Action) {
+    pub(super) async fn execute_action(&mut self, action: Action) {
         match action {
             Action::RunClient(client) => self.run_client(client),
             Action::DeliverRequest { client, node } => {
@@ -166,20 +166,20 @@ impl World {
                 }
             }
             Action::ReceiveResponse(client) => self.receive_response(client),
-            Action::Commit { node_index, dir } => self.commit(node_index, dir),
+            Action::Commit { node_index, dir } => self.advance_group_commit(node_index, dir),
             Action::Network(hop) => {
                 self.trace.record("hop", hop.trace_fields());
                 self.peer_network.execute_step(hop, &mut self.trace);
             }
             Action::AdvanceTime => self.advance_time().await,
             Action::DeliverLateFrame(node_index) => self.deliver_late_frame(node_index),
-            Action::Disconnect(client) => self.disconnect(client),
-            Action::Start(node_index) => self.start(node_index),
-            Action::Stop(node_index) => self.poll_shutdown(node_index),
+            Action::Disconnect(client) => self.disconnect_client(client),
+            Action::Start(node_index) => self.start_node(node_index),
+            Action::StopNode(node_index) => self.poll_shutdown(node_index),
             Action::Application => {
                 if let Some(application) = &mut self.application {
                     let found = application.poll_processes(&mut self.peer_network, &mut self.model.counts).await;
-                    self.model.check(found);
+                    self.model.record_if_violation(found);
                 }
             }
             Action::NodeTask { node_index, task } => self.run_node_task(node_index, task),
@@ -226,8 +226,8 @@ impl World {
     }
 
     /// Runs one of the three stages of a log directory's group commit.
-    pub(super) fn commit(&mut self, at: usize, dir: usize) {
-        if let Some(stage) = self.machines[at].commit(dir) {
+    pub(super) fn advance_group_commit(&mut self, at: usize, dir: usize) {
+        if let Some(stage) = self.machines[at].advance_group_commit(dir) {
             self.trace.record("commit", [dir as i64, stage as i64, at as i64, 0]);
         }
     }
@@ -256,18 +256,18 @@ impl World {
         let mut is_lost = false;
         for (frame, expects_response) in outbox {
             if !self.drops_client_frames && !is_lost {
-                is_lost = !self.send(client, frame, expects_response);
+                is_lost = !self.send_client_frame(client, frame, expects_response);
             }
         }
         if is_lost {
             self.abandon_connections(client);
         } else if disconnect {
-            self.disconnect(client);
+            self.disconnect_client(client);
         }
     }
 
     /// Routes a client's frame to its destination node. Returns `false` if there is none.
-    fn send(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
+    fn send_client_frame(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
         let Some(at) = self.route_request(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
         self.connections[client].send(at, frame, expects_response, || SimConnection::new(node, client));
@@ -285,13 +285,13 @@ impl World {
                 self.with_client(client, |client, cx| client.on_response(cx, &frame));
                 self.observations.schedule_checks();
             }
-            None if self.connections[client].has_closed_connection() => self.disconnect(client),
+            None if self.connections[client].has_closed_connection() => self.disconnect_client(client),
             None => {}
         }
     }
 
     /// Breaks a client's connections. Frames that it has already sent may still arrive.
-    pub(super) fn disconnect(&mut self, client: usize) {
+    pub(super) fn disconnect_client(&mut self, client: usize) {
         let routes = &self.connections[client];
         // If the model cannot handle this client's requests arriving after a disconnect, only disconnect the client
         // when it has nothing in flight.

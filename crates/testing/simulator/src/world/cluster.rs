@@ -2,9 +2,9 @@
 //! a run.
 
 use super::World;
-use crate::clients::ADMIN;
+use crate::clients::ADMIN_CLIENT_INDEX;
 use crate::machine::Machine;
-use crate::model::{Key, RiskyScenario};
+use crate::model::{PartitionKey, RiskyScenario};
 use crate::options::REPLICA_MOVER_CLIENT;
 use network::{Address, PeerRequest};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -35,7 +35,7 @@ use types::{Clock, NodeId, Offset, Uuid};
 const SHUTDOWN_TIMEOUT_MS: i64 = 2_000;
 
 /// The destination of a request.
-enum Target {
+enum RequestTarget {
     /// The leader of a partition, by topic ID.
     Leader(Uuid, i32),
     /// The leader of a partition, by topic name.
@@ -45,75 +45,85 @@ enum Target {
     Any,
 }
 
-impl Target {
+impl RequestTarget {
     /// Determines the destination from a complete request frame.
-    fn from_frame(frame: &[u8]) -> Result<Target, DecodeError> {
+    fn from_frame(frame: &[u8]) -> Result<RequestTarget, DecodeError> {
         let mut reader = Reader::new(&frame[4..]);
         let header = frame::decode_request_header(&mut reader).expect("the client's request header should decode");
         let (reader, version) = (&mut reader, header.version);
         Ok(match ApiKey::from_code(header.key) {
             Some(ApiKey::Produce) => {
                 let request = ProduceRequest::decode(reader, version)?;
-                request.topic_data.first().map_or(Target::Any, |topic| match topic.partition_data[0].index {
-                    index if topic.name.is_empty() => Target::Leader(topic.topic_id, index),
-                    index => Target::LeaderOf(topic.name.to_string(), index),
+                request.topic_data.first().map_or(RequestTarget::Any, |topic| match topic.partition_data[0].index {
+                    index if topic.name.is_empty() => RequestTarget::Leader(topic.topic_id, index),
+                    index => RequestTarget::LeaderOf(topic.name.to_string(), index),
                 })
             }
             Some(ApiKey::Fetch) => {
                 let request = FetchRequest::decode(reader, version)?;
                 let topic = request.topics.first();
-                topic.map_or(Target::Any, |topic| Target::Leader(topic.topic_id, topic.partitions[0].partition))
+                topic.map_or(RequestTarget::Any, |topic| {
+                    RequestTarget::Leader(topic.topic_id, topic.partitions[0].partition)
+                })
             }
             Some(ApiKey::ShareFetch) => {
                 let topic = &ShareFetchRequest::decode(reader, version)?.topics[0];
-                Target::Leader(topic.topic_id, topic.partitions[0].partition_index)
+                RequestTarget::Leader(topic.topic_id, topic.partitions[0].partition_index)
             }
             Some(ApiKey::ShareAcknowledge) => {
                 let topic = &ShareAcknowledgeRequest::decode(reader, version)?.topics[0];
-                Target::Leader(topic.topic_id, topic.partitions[0].partition_index)
+                RequestTarget::Leader(topic.topic_id, topic.partitions[0].partition_index)
             }
             Some(ApiKey::ShareGroupHeartbeat) => {
-                Target::Group(ShareGroupHeartbeatRequest::decode(reader, version)?.group_id.to_string())
+                RequestTarget::Group(ShareGroupHeartbeatRequest::decode(reader, version)?.group_id.to_string())
             }
             Some(ApiKey::ListOffsets) => {
                 let request = ListOffsetsRequest::decode(reader, version)?;
                 let topic = &request.topics[0];
-                Target::LeaderOf(topic.name.to_string(), topic.partitions[0].partition_index)
+                RequestTarget::LeaderOf(topic.name.to_string(), topic.partitions[0].partition_index)
             }
             Some(ApiKey::DeleteRecords) => {
                 let request = DeleteRecordsRequest::decode(reader, version)?;
                 let topic = &request.topics[0];
-                Target::LeaderOf(topic.name.to_string(), topic.partitions[0].partition_index)
+                RequestTarget::LeaderOf(topic.name.to_string(), topic.partitions[0].partition_index)
             }
             Some(ApiKey::InitProducerId) => {
                 let id = InitProducerIdRequest::decode(reader, version)?.transactional_id;
-                id.map_or(Target::Any, |id| Target::Transactions(id.to_string()))
+                id.map_or(RequestTarget::Any, |id| RequestTarget::Transactions(id.to_string()))
             }
             Some(ApiKey::EndTxn) => {
-                Target::Transactions(EndTxnRequest::decode(reader, version)?.transactional_id.to_string())
+                RequestTarget::Transactions(EndTxnRequest::decode(reader, version)?.transactional_id.to_string())
             }
-            Some(ApiKey::JoinGroup) => Target::Group(JoinGroupRequest::decode(reader, version)?.group_id.to_string()),
-            Some(ApiKey::SyncGroup) => Target::Group(SyncGroupRequest::decode(reader, version)?.group_id.to_string()),
-            Some(ApiKey::Heartbeat) => Target::Group(HeartbeatRequest::decode(reader, version)?.group_id.to_string()),
-            Some(ApiKey::LeaveGroup) => Target::Group(LeaveGroupRequest::decode(reader, version)?.group_id.to_string()),
+            Some(ApiKey::JoinGroup) => {
+                RequestTarget::Group(JoinGroupRequest::decode(reader, version)?.group_id.to_string())
+            }
+            Some(ApiKey::SyncGroup) => {
+                RequestTarget::Group(SyncGroupRequest::decode(reader, version)?.group_id.to_string())
+            }
+            Some(ApiKey::Heartbeat) => {
+                RequestTarget::Group(HeartbeatRequest::decode(reader, version)?.group_id.to_string())
+            }
+            Some(ApiKey::LeaveGroup) => {
+                RequestTarget::Group(LeaveGroupRequest::decode(reader, version)?.group_id.to_string())
+            }
             Some(ApiKey::OffsetCommit) => {
-                Target::Group(OffsetCommitRequest::decode(reader, version)?.group_id.to_string())
+                RequestTarget::Group(OffsetCommitRequest::decode(reader, version)?.group_id.to_string())
             }
             Some(ApiKey::OffsetFetch) => {
-                Target::Group(OffsetFetchRequest::decode(reader, version)?.groups[0].group_id.to_string())
+                RequestTarget::Group(OffsetFetchRequest::decode(reader, version)?.groups[0].group_id.to_string())
             }
-            _ => Target::Any,
+            _ => RequestTarget::Any,
         })
     }
 
     /// Returns the partition whose leader is the destination, according to the metadata of `broker`.
-    fn partition(&self, broker: &SteppedNode) -> Option<Key> {
+    fn partition(&self, broker: &SteppedNode) -> Option<PartitionKey> {
         match self {
-            Target::Leader(id, index) => Some((*id, *index)),
-            Target::LeaderOf(name, index) => Some((broker.metadata().topics().by_name(name)?.id(), *index)),
-            Target::Group(id) => broker.coordinator_partition(false, id),
-            Target::Transactions(id) => broker.coordinator_partition(true, id),
-            Target::Any => None,
+            RequestTarget::Leader(id, index) => Some((*id, *index)),
+            RequestTarget::LeaderOf(name, index) => Some((broker.metadata().topics().by_name(name)?.id(), *index)),
+            RequestTarget::Group(id) => broker.coordinator_partition(false, id),
+            RequestTarget::Transactions(id) => broker.coordinator_partition(true, id),
+            RequestTarget::Any => None,
         }
     }
 }
@@ -126,12 +136,12 @@ impl World {
             return Some(0);
         }
         let serves = |at: &usize| self.machines[*at].node.as_ref().is_some_and(SteppedNode::is_ready);
-        let ready: Vec<usize> = self.options.brokers().filter(serves).collect();
+        let ready: Vec<usize> = self.options.broker_indexes().filter(serves).collect();
         let at = *ready.get(self.network.below(ready.len().max(1) as u64) as usize)?;
         let broker = self.machines[at].node.as_ref()?;
-        let target = Target::from_frame(frame).expect("the client's request should decode");
-        if matches!(target, Target::Any) {
-            return if [ADMIN, REPLICA_MOVER_CLIENT].contains(&client) {
+        let target = RequestTarget::from_frame(frame).expect("the client's request should decode");
+        if matches!(target, RequestTarget::Any) {
+            return if [ADMIN_CLIENT_INDEX, REPLICA_MOVER_CLIENT].contains(&client) {
                 self.route_metadata_change(client, at)
             } else {
                 Some(at)
@@ -148,17 +158,17 @@ impl World {
 
     /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
     fn route_metadata_change(&mut self, client: usize, any: usize) -> Option<usize> {
-        let last = self.last_contacted.get(&client).copied();
+        let last = self.last_contacted_machines.get(&client).copied();
         // The admin client keeps using the node that it contacted last, because another node may have older metadata.
         let at = last
-            .filter(|last| client == ADMIN && self.connections[client].connection_to(*last).is_some())
+            .filter(|last| client == ADMIN_CLIENT_INDEX && self.connections[client].connection_to(*last).is_some())
             .unwrap_or(any);
         // Do not switch nodes while the previous node is still forwarding a change to the controller. The new request
         // could overtake that change, and the final state would be ambiguous.
         if last.is_some_and(|last| last != at && self.peer_network.is_forwarding(last)) {
             return None;
         }
-        self.last_contacted.insert(client, at);
+        self.last_contacted_machines.insert(client, at);
         Some(at)
     }
 
@@ -185,15 +195,15 @@ impl World {
         self.trace.record("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
         self.model.counts.network_partitions += 1;
         match kind {
-            0 => self.peer_network.partition(at, other),
+            0 => self.peer_network.block_link(at, other),
             1 => {
-                self.peer_network.partition(at, other);
-                self.peer_network.partition(other, at);
+                self.peer_network.block_link(at, other);
+                self.peer_network.block_link(other, at);
             }
-            2 => others.iter().for_each(|other| self.peer_network.partition(at, *other)),
+            2 => others.iter().for_each(|other| self.peer_network.block_link(at, *other)),
             _ => others.iter().for_each(|other| {
-                self.peer_network.partition(at, *other);
-                self.peer_network.partition(*other, at);
+                self.peer_network.block_link(at, *other);
+                self.peer_network.block_link(*other, at);
             }),
         }
     }
@@ -201,9 +211,10 @@ impl World {
     /// Simulates an operator who adds a non-voting controller to the quorum or removes a voter. The response is
     /// discarded.
     pub(super) fn change_voters(&mut self, at: usize) {
-        let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum) else { return };
+        let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum_status) else { return };
         let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
-        let outside = self.options.controllers().find(|at| !votes(at)).filter(|_| self.scheduler_rng.below(4) > 0);
+        let outside =
+            self.options.controller_indexes().find(|at| !votes(at)).filter(|_| self.scheduler_rng.below(4) > 0);
         if let Some((outside, leader)) = outside.zip(quorum.leader_address.as_ref()) {
             return self.add_voter(at, outside, leader);
         }
@@ -215,7 +226,7 @@ impl World {
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
         let outbound =
             PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
-        self.peer_network.peer_connections(at).forwarding.send(leader, outbound, Box::new(drop));
+        self.peer_network.peer_connections(at).forwarded_requests.send(leader, outbound, Box::new(drop));
     }
 
     fn add_voter(&mut self, from: usize, added: usize, leader: &Address) {
@@ -236,13 +247,14 @@ impl World {
         };
         let outbound =
             PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
-        self.peer_network.peer_connections(from).forwarding.send(leader, outbound, Box::new(drop));
+        self.peer_network.peer_connections(from).forwarded_requests.send(leader, outbound, Box::new(drop));
     }
 
     /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
     pub(super) fn all_controllers_are_voters(&self) -> bool {
-        let disks = || self.machines[self.options.controllers()].iter().map(|machine| machine.directory);
-        let mut quorums = self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum);
+        let disks = || self.machines[self.options.controller_indexes()].iter().map(|machine| machine.directory);
+        let mut quorums =
+            self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum_status);
         quorums.any(|quorum| {
             let has_all = quorum.voters.iter().map(|voter| voter.directory_id).eq(disks());
             has_all && quorum.voters.iter().all(|voter| voter.log_end_offset == quorum.high_watermark)
@@ -251,7 +263,7 @@ impl World {
 
     /// Returns the partitions that have no leader because every replica eligible to lead has lost its disk. Only an
     /// unclean election by an operator can recover these partitions.
-    pub(super) fn leaderless_partitions(&self) -> BTreeSet<Key> {
+    pub(super) fn leaderless_partitions(&self) -> BTreeSet<PartitionKey> {
         let Some(image) = self.running_nodes().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
             return BTreeSet::new();
         };
@@ -272,13 +284,13 @@ impl World {
     /// Starts a controlled shutdown. A standalone node stops immediately.
     pub(super) fn start_shutdown(&mut self, at: usize) {
         if !self.is_cluster() {
-            return self.stop(at);
+            return self.stop_node(at);
         }
         let until = self.clock.monotonic().plus_millis(SHUTDOWN_TIMEOUT_MS);
         let machine = &mut self.machines[at];
         if let Some(node) = machine.node.as_mut().filter(|_| machine.shutdown_deadline.is_none()) {
             self.trace.record("leave", [at as i64, 0, 0, 0]);
-            node.leave();
+            node.begin_controlled_shutdown();
             machine.shutdown_deadline = Some(until);
         }
     }
@@ -295,11 +307,11 @@ impl World {
         if now < until && !node.can_stop() {
             return;
         }
-        let leads = node.quorum().leader == NodeId(i32::try_from(at + 1).unwrap_or(0));
+        let leads = node.quorum_status().leader == NodeId(i32::try_from(at + 1).unwrap_or(0));
         if now < until && leads {
-            return node.resign();
+            return node.resign_quorum_leadership();
         }
-        self.stop(at);
+        self.stop_node(at);
     }
 
     /// Returns the reason why the cluster has not converged yet (a node is not ready, or a replica is behind), or
@@ -309,7 +321,7 @@ impl World {
     }
 
     /// Like [`World::unconverged_reason`], but ignores the `spared` partitions.
-    pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<Key>) -> Option<String> {
+    pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node is not running".to_owned());
         }
@@ -339,9 +351,9 @@ impl World {
     }
 
     /// Describes the first partition whose replicas differ from each other or from the assignment in the metadata.
-    fn find_replica_mismatch(&self, spared: &BTreeSet<Key>) -> Option<String> {
+    fn find_replica_mismatch(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
         let image = self.machines[0].node.as_ref()?.metadata();
-        let mut views: BTreeMap<Key, Vec<(usize, PartitionView)>> = BTreeMap::new();
+        let mut views: BTreeMap<PartitionKey, Vec<(usize, PartitionView)>> = BTreeMap::new();
         for (at, node) in
             self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.node.as_ref()?)))
         {

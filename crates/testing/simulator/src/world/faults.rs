@@ -46,7 +46,7 @@ impl World {
                 self.trace.record("power loss scheduled", [operations.cast_signed(), at as i64, 0, 0]);
                 self.machines[at].disk.schedule_power_loss(operations);
             }
-            9..=11 if faults.kills => self.kill(at),
+            9..=11 if faults.kills => self.kill_node(at),
             12 | 13 if faults.restarts => self.start_shutdown(at),
             14 => self.skew_clocks(at),
             15..=18 if faults.disk_errors => self.disk_error(at),
@@ -99,7 +99,7 @@ impl World {
 
     /// Replaces a machine's disk with an empty one, if the quorum can tolerate it.
     fn wipe_disk(&mut self, at: usize) {
-        let controllers = self.options.controllers();
+        let controllers = self.options.controller_indexes();
         if controllers.contains(&at) && (controllers.len() < 3 || !self.all_controllers_are_voters()) {
             return;
         }
@@ -108,7 +108,7 @@ impl World {
         self.model.counts.disk_faults += self.machines[at].disk.faults_triggered();
         self.break_connections(at, false);
         let wiped = self.machines[at].wipe_disk(at);
-        self.model.check(wiped);
+        self.model.record_if_violation(wiped);
         self.model.on_power_loss();
     }
 
@@ -131,7 +131,7 @@ impl World {
     /// Kills the process and clears the disk's faults, so that the node can restart.
     fn repair_disk(&mut self, at: usize) {
         self.trace.record("repair", [at as i64, 0, 0, 0]);
-        self.kill(at);
+        self.kill_node(at);
         self.machines[at].disk.clear_faults();
         self.machines[at].disk.limit_free_space(None);
         self.model.low_disk_periods.end();
@@ -153,7 +153,7 @@ impl World {
     }
 
     /// Kills the process. Its writes remain in the page cache.
-    pub(super) fn kill(&mut self, at: usize) {
+    pub(super) fn kill_node(&mut self, at: usize) {
         self.trace.record("kill", [at as i64, 0, 0, 0]);
         self.model.counts.kills += 1;
         self.break_connections(at, false);
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Stops a node cleanly, after its leaderships have moved.
-    pub(super) fn stop(&mut self, at: usize) {
+    pub(super) fn stop_node(&mut self, at: usize) {
         self.trace.record("stop", [at as i64, 0, 0, 0]);
         if let Some(node) = &mut self.machines[at].node {
             node.prepare_stop();
@@ -210,7 +210,7 @@ impl World {
     }
 
     /// Starts a machine's node. The power may be cut during recovery.
-    pub(super) fn start(&mut self, at: usize) {
+    pub(super) fn start_node(&mut self, at: usize) {
         self.trace.record("start", [at as i64, 0, 0, 0]);
         let is_first = self.trace.step_count() == 0;
         let machine = &mut self.machines[at];
@@ -261,7 +261,7 @@ impl World {
 
     fn deliver_some_responses(&mut self, client: usize, at: usize, routes: &mut ClientConnections) {
         while self.network.below(3) != 0 {
-            if self.is_cluster() && routes.next() != Some(at) {
+            if self.is_cluster() && routes.next_ready_node() != Some(at) {
                 return;
             }
             let Some(frame) = routes.receive() else { return };
@@ -275,7 +275,7 @@ impl World {
 
 /// Collects all non-empty files under a directory, with their lengths.
 fn collect_files(disk: &FaultyMemDisk, dir: &Path, files: &mut Vec<(PathBuf, u64)>) {
-    for entry in disk.list(dir).unwrap_or_default() {
+    for entry in disk.list_entries(dir).unwrap_or_default() {
         let path = dir.join(&entry.name);
         if entry.is_dir {
             collect_files(disk, &path, files);

@@ -1,7 +1,7 @@
 //! Requests that arrive after their client has abandoned the connection (KAFKA-17754, KAFKA-14402).
 
 use super::World;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::wire::{Decode, Reader};
 use protocol::{ApiKey, frame};
@@ -20,7 +20,7 @@ impl World {
             if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_final_phase {
                 return;
             }
-            if self.options.control == Some(Control::EndTxnEpochIgnored) {
+            if self.options.control == Some(InjectedBug::EndTxnEpochIgnored) {
                 end.producer_epoch = epoch;
                 // The response is never read, so the correlation ID does not matter.
                 *bytes = frame::encode_request(ApiKey::EndTxn, version, 0, None, &end)

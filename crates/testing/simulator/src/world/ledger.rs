@@ -2,7 +2,7 @@
 //! run, each key must hold its last committed value.
 
 use super::World;
-use crate::clients::{LEDGER_CLIENTS, committed, committed_fetch};
+use crate::clients::{LEDGER_CLIENT_INDEXES, committed_fetch, committed_records};
 use crate::topics::LEDGER_TOPIC;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
@@ -15,7 +15,7 @@ const MAX_FETCHES: u64 = 5_000;
 impl World {
     /// Returns whether this run includes the clients that write and read the transactional `ledger` topic.
     pub(super) fn has_ledger_clients(&self) -> bool {
-        LEDGER_CLIENTS.into_iter().any(|client| self.is_client_enabled(client))
+        LEDGER_CLIENT_INDEXES.into_iter().any(|client| self.is_client_enabled(client))
     }
 
     /// Creates the ledger topic and the transaction state topic.
@@ -28,7 +28,7 @@ impl World {
         let topic = CreatableTopic {
             name: Cow::Borrowed(LEDGER_TOPIC),
             num_partitions: 2,
-            replication_factor: self.options.brokers().len() as i16,
+            replication_factor: self.options.broker_indexes().len() as i16,
             configs: vec![
                 config("cleanup.policy", "compact".to_owned()),
                 config("min.cleanable.dirty.ratio", "0".to_owned()),
@@ -71,7 +71,7 @@ impl World {
                 let fetched = self.send_and_wait::<FetchRequest<'_>, _>(16, &request, |response| {
                     let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
                     let is_stable = data.last_stable_offset == data.high_watermark;
-                    Some((data.error_code, is_stable, data.last_stable_offset, committed(data, at)))
+                    Some((data.error_code, is_stable, data.last_stable_offset, committed_records(data, at)))
                 });
                 match fetched.await {
                     Ok(Some((0, is_stable, end, Ok((entries, next))))) => {
@@ -96,9 +96,9 @@ impl World {
             let found = self
                 .model
                 .transactions
-                .read(partition, &all)
+                .check_fetched_records(partition, &all)
                 .and_then(|()| self.model.transactions.check_full_read(partition, &all));
-            self.model.check(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
+            self.model.record_if_violation(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
         }
     }
 }

@@ -23,13 +23,14 @@ impl ReplicaChangeLog {
             if !name.starts_with(named) {
                 continue;
             }
-            let PartitionView { log_start, high_watermark, durable_end, log_end, leader_epoch, .. } = view;
+            let PartitionView { log_start, high_watermark, durable_end_offset, log_end, leader_epoch, .. } = view;
             let role = match (view.is_offline, view.is_local_leader) {
                 (true, _) => "is offline".to_owned(),
                 (false, true) => format!("leads {:?}", view.maximal_isr),
                 (false, false) => "follows".to_owned(),
             };
-            let offsets = format!("start {log_start}, HW {high_watermark}, durable {durable_end}, end {log_end}");
+            let offsets =
+                format!("start {log_start}, HW {high_watermark}, durable {durable_end_offset}, end {log_end}");
             let line = format!("node {} {name} of {}: {offsets}, epoch {leader_epoch}, {role}", at + 1, view.topic_id);
             if self.last_states.insert((at, name), line.clone()).as_ref() != Some(&line) {
                 self.text.push_str(&format!("{step:>7}  {line}\n"));
@@ -46,7 +47,7 @@ impl World {
             for directory in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
                 // A missing directory has no segments.
                 for entry in
-                    machine.disk.list(&directory).into_iter().flatten().filter(|one| one.name.ends_with(".log"))
+                    machine.disk.list_entries(&directory).into_iter().flatten().filter(|one| one.name.ends_with(".log"))
                 {
                     let bytes = machine.disk.read(&directory.join(&entry.name)).map_err(|error| error.to_string())?;
                     for batch in Batches::new(&bytes.unwrap_or_default()).map_while(Result::ok) {
@@ -69,7 +70,7 @@ impl World {
         let mut text = String::new();
         for (at, machine) in self.machines.iter().enumerate() {
             for directory in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
-                let mut entries = machine.disk.list(&directory).unwrap_or_default();
+                let mut entries = machine.disk.list_entries(&directory).unwrap_or_default();
                 if let Ok(Some(epochs)) = machine.disk.read(&directory.join("leader-epoch-checkpoint")) {
                     let mut names: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
                     names.sort_unstable();
@@ -81,7 +82,8 @@ impl World {
                 entries.sort_by(|one, other| one.name.cmp(&other.name));
                 for entry in entries {
                     let bytes = machine.disk.read(&directory.join(&entry.name)).ok().flatten().unwrap_or_default();
-                    describe(&mut text, at, &entry.name, &bytes).expect("writing to a string cannot fail");
+                    describe_segment_batches(&mut text, at, &entry.name, &bytes)
+                        .expect("writing to a string cannot fail");
                 }
             }
         }
@@ -89,7 +91,7 @@ impl World {
     }
 }
 
-fn describe(text: &mut String, at: usize, segment: &str, bytes: &[u8]) -> std::fmt::Result {
+fn describe_segment_batches(text: &mut String, at: usize, segment: &str, bytes: &[u8]) -> std::fmt::Result {
     writeln!(text, "node {}, {segment}", at + 1)?;
     for batch in Batches::new(bytes).map_while(Result::ok) {
         let header = &batch.header;

@@ -15,7 +15,7 @@ const CHECK_PASSES: u8 = 2;
 
 /// The state of one node that the model reads.
 pub(super) struct NodeObservation {
-    pub(super) views: Vec<PartitionView>,
+    pub(super) partition_views: Vec<PartitionView>,
     pub(super) quorum: Status,
     pub(super) snapshot_end: Offset,
     image: Arc<MetadataImage>,
@@ -43,7 +43,7 @@ impl NodeObservations {
     }
 
     /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
-    pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
+    pub(super) fn refresh(&mut self, machines: &[Machine]) -> bool {
         for (at, machine) in machines.iter().enumerate() {
             let before = self.by_machine[at].take();
             self.by_machine[at] = NodeObservation::from_machine(machine, before.as_ref());
@@ -60,13 +60,19 @@ impl NodeObservations {
 impl NodeObservation {
     fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
-        let (image, disk_operations) = (node.metadata(), machine.disk.operations());
+        let (image, disk_operations) = (node.metadata(), machine.disk.operation_count());
         // If the metadata image is the same object as before, the node has not restarted, so it still has the same disk
         // and the disk operation counts are comparable.
         let same =
             before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
-        Some(NodeObservation { views: node.partitions(), quorum: node.quorum(), snapshot_end, image, disk_operations })
+        Some(NodeObservation {
+            partition_views: node.partitions(),
+            quorum: node.quorum_status(),
+            snapshot_end,
+            image,
+            disk_operations,
+        })
     }
 }
 
@@ -80,6 +86,6 @@ impl PartialEq for NodeObservation {
             && self.snapshot_end == other.snapshot_end
             && summary(&self.quorum) == summary(&other.quorum)
             && self.quorum.voters.iter().map(voter).eq(other.quorum.voters.iter().map(voter))
-            && self.views == other.views
+            && self.partition_views == other.partition_views
     }
 }

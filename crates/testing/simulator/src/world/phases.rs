@@ -3,9 +3,9 @@
 
 use super::{World, tiered_storage};
 use crate::application::Application;
-use crate::clients::{STATIC_TOPICS, fetch_offsets, read, sessionless_fetch};
+use crate::clients::{STATIC_TOPICS, fetch_offsets, parse_records_from, sessionless_fetch};
 use crate::connection::SimConnection;
-use crate::model::{Change, Key};
+use crate::model::{PartitionKey, TopicChange};
 use protocol::frame;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
@@ -47,11 +47,11 @@ impl World {
                 configs: topic_configs.collect(),
                 name: Cow::Borrowed(name),
                 num_partitions: partitions,
-                replication_factor: self.options.brokers().len() as i16,
+                replication_factor: self.options.broker_indexes().len() as i16,
                 ..CreatableTopic::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-            self.model.topics.on_change_sent(Change::Create {
+            self.model.topics.on_change_sent(TopicChange::Create {
                 name: name.to_owned(),
                 partitions,
                 configs: configs.clone(),
@@ -141,7 +141,7 @@ impl World {
         let has_tasks = self.has_tasks();
         for at in 0..self.machines.len() {
             for dir in 0..self.machines[at].commit_stages.len() {
-                self.commit(at, dir);
+                self.advance_group_commit(at, dir);
             }
             if let Some(node) = &mut self.machines[at].node {
                 node.publish_metadata();
@@ -164,7 +164,7 @@ impl World {
     }
 
     /// Runs the final phase: stops injecting faults, waits for the clients to finish, and verifies the final state.
-    pub(super) async fn end(&mut self) {
+    pub(super) async fn run_final_phase(&mut self) {
         self.is_final_phase = true;
         self.trace.record("ending", [0; 4]);
         self.peer_network.heal();
@@ -174,7 +174,7 @@ impl World {
             machine.disk.limit_free_space(None);
             machine.disk.schedule_power_loss(u64::MAX >> 1);
             if machine.is_missing_log_dir || machine.had_disk_fault() {
-                self.kill(at);
+                self.kill_node(at);
             }
         }
         self.stop_store_delays();
@@ -220,7 +220,7 @@ impl World {
 
     /// Ends a run in which the `stranded` partitions have no leader until an operator intervenes. Any client may be
     /// blocked on those partitions. All other partitions must converge and contain all acknowledged records.
-    async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<Key>) {
+    async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<PartitionKey>) {
         self.model.counts.leaderless_runs += 1;
         for _ in 0..MAX_CONVERGE_ITERATIONS {
             if self.unconverged_reason_except(stranded).is_none() {
@@ -251,12 +251,12 @@ impl World {
                     let left = self.machines[at].disk.crash();
                     self.inject_power_loss(at, left);
                 }
-                1 if faults.kills => self.kill(at),
-                _ if faults.restarts => self.stop(at),
+                1 if faults.kills => self.kill_node(at),
+                _ if faults.restarts => self.stop_node(at),
                 _ => return,
             }
         }
-        (0..self.machines.len()).for_each(|at| self.start(at));
+        (0..self.machines.len()).for_each(|at| self.start_node(at));
         self.check_invariants();
         if self.is_cluster() {
             self.drain_clients().await;
@@ -274,15 +274,15 @@ impl World {
     }
 
     /// Reads and validates all partitions except the `spared` ones.
-    async fn verify_partitions(&mut self, spared: &BTreeSet<Key>) {
+    async fn verify_partitions(&mut self, spared: &BTreeSet<PartitionKey>) {
         let topics: Vec<(String, types::Uuid, i32)> =
             self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
         for (name, id, partitions) in &topics {
             for index in 0..*partitions {
-                if !self.model.log((*id, index)).is_being_deleted && !spared.contains(&(*id, index)) {
+                if !self.model.log_model_mut((*id, index)).is_being_deleted && !spared.contains(&(*id, index)) {
                     self.verify_partition((*id, index)).await;
                     if self.is_cluster() {
-                        self.model.check(self.match_logs(&format!("{name}-{index}")));
+                        self.model.record_if_violation(self.match_logs(&format!("{name}-{index}")));
                     }
                 }
             }
@@ -290,20 +290,20 @@ impl World {
     }
 
     /// Returns the highest log start offset among a partition's replicas.
-    fn max_log_start(&self, key: Key) -> i64 {
+    fn max_log_start(&self, key: PartitionKey) -> i64 {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
         replicas.map(|view| view.log_start.0).max().unwrap_or(0)
     }
 
-    async fn verify_partition(&mut self, key: Key) {
+    async fn verify_partition(&mut self, key: PartitionKey) {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
             return self.model.record_violation(format!("{key:?} no longer exists"));
         };
         let (mut log_start, end) = (view.log_start.0, view.log_end.0);
         let (mut at, mut all) = (log_start, Vec::new());
-        let floor = self.model.log(key).lower_bounds();
+        let floor = self.model.log_model_mut(key).lower_bounds();
         for _ in 0..MAX_REQUEST_ITERATIONS {
             if at >= end {
                 break;
@@ -312,15 +312,20 @@ impl World {
             let fetched = self.send_and_wait::<FetchRequest<'_>, _>(16, &request, |response| {
                 let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
                 let records = match &data.records {
-                    Records::Bytes(bytes) => read(bytes, at),
+                    Records::Bytes(bytes) => parse_records_from(bytes, at),
                     Records::Null | Records::Spliced(_) => Ok(Vec::new()),
                 };
                 Some((data.error_code, data.high_watermark, data.log_start_offset, records))
             });
             match fetched.await {
                 Ok(Some((0, high_watermark, start, Ok(records)))) => {
-                    let found = self.model.log(key).read(floor, at, (high_watermark, start), &records);
-                    self.model.check(found.map_err(|reason| format!("{key:?}: {reason}")));
+                    let found = self.model.log_model_mut(key).check_fetched_records(
+                        floor,
+                        at,
+                        (high_watermark, start),
+                        &records,
+                    );
+                    self.model.record_if_violation(found.map_err(|reason| format!("{key:?}: {reason}")));
                     at = records.last().map_or(at, |(last, _)| last + 1);
                     all.extend(records.iter().copied());
                     if records.is_empty() {
@@ -344,8 +349,8 @@ impl World {
                 "{key:?}: the log ends at {end}, but only offsets below {at} become visible"
             ));
         }
-        let found = self.model.log(key).check_full_read(log_start, &all);
-        match found.and_then(|()| self.model.log(key).check_history(log_start, &all)) {
+        let found = self.model.log_model_mut(key).check_full_read(log_start, &all);
+        match found.and_then(|()| self.model.log_model_mut(key).check_history(log_start, &all)) {
             Ok(records) => self.model.counts.checked_records += records,
             Err(reason) => self.model.record_violation(format!("{key:?}: {reason}")),
         }
@@ -368,8 +373,14 @@ impl World {
             match fetched.await {
                 Ok(Some((0, offsets))) => {
                     for (index, offset, tag) in offsets {
-                        let found = self.model.groups.read(group, STATIC_TOPICS[0], index, (offset, &tag), sent_step);
-                        self.model.check(found);
+                        let found = self.model.groups.check_fetched_offset(
+                            group,
+                            STATIC_TOPICS[0],
+                            index,
+                            (offset, &tag),
+                            sent_step,
+                        );
+                        self.model.record_if_violation(found);
                     }
                     return;
                 }

@@ -9,7 +9,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use std::borrow::Cow;
 
 /// The config resource type for groups.
-const GROUP: i8 = 32;
+const GROUP_RESOURCE_TYPE: i8 = 32;
 
 impl World {
     /// Returns whether the share group members are enabled.
@@ -25,7 +25,7 @@ impl World {
             ..AlterableConfig::default()
         };
         let resource = AlterConfigsResource {
-            resource_type: GROUP,
+            resource_type: GROUP_RESOURCE_TYPE,
             resource_name: Cow::Borrowed(SHARE_GROUP),
             configs: vec![config],
             ..AlterConfigsResource::default()

@@ -3,7 +3,7 @@
 
 use super::World;
 use crate::clients::STATIC_TOPICS;
-use crate::negative_controls::Control;
+use crate::negative_controls::InjectedBug;
 use crate::topics::tiered_configs;
 use partition_log::Disk;
 use remote_log::SegmentState;
@@ -34,7 +34,7 @@ impl World {
     /// member that gets no records may conclude that none are left.
     pub(super) fn stop_store_delays(&mut self) {
         let Some(store) = &self.store else { return };
-        let faults = Control::store_faults(self.options.control);
+        let faults = InjectedBug::store_faults(self.options.control);
         store.set_faults(StoreFaults { slow_percent: 0, ..faults });
         self.model.share_group.expect_delays(self.clock.monotonic().plus_millis(faults.max_delay_ms.cast_signed()));
     }
@@ -43,7 +43,7 @@ impl World {
     /// objects, and local disks must be nearly empty.
     pub(super) async fn simulate_idle_day(&mut self) {
         if let Some(store) = &self.store {
-            store.set_faults(Control::store_faults(self.options.control));
+            store.set_faults(InjectedBug::store_faults(self.options.control));
         }
         for leap in 0..JUMPS_PER_DAY {
             // Stop the object store faults only halfway through the simulated day, because most uploads happen during
@@ -65,7 +65,7 @@ impl World {
         }
         if let Some(store) = &self.store {
             self.model.counts.store_faults = store.faults_triggered();
-            self.model.counts.remote_segments = (store.names().len() / SUFFIXES.len()) as u64;
+            self.model.counts.remote_segments = (store.object_keys().len() / SUFFIXES.len()) as u64;
         }
         let found = self.find_object_mismatch().or_else(|| self.find_excess_local_segments());
         if let Some(reason) = found {
@@ -75,10 +75,10 @@ impl World {
 
     /// Describes the first object that is orphaned or missing.
     fn find_object_mismatch(&self) -> Option<String> {
-        let stored = self.store.as_ref()?.names();
+        let stored = self.store.as_ref()?.object_keys();
         let mut needed = BTreeSet::new();
         for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
-            for (tp, copy) in node.tiered() {
+            for (tp, copy) in node.remote_segments() {
                 let is_deleted = node.metadata().topics().by_id(tp.topic_id).is_none();
                 if is_deleted || copy.state != SegmentState::CopyFinished {
                     return Some(format!("{tp:?} still has remote segment {copy:?}; topic deleted: {is_deleted}"));
@@ -96,9 +96,9 @@ impl World {
     fn find_excess_local_segments(&self) -> Option<String> {
         for machine in &self.machines {
             for dir in ["/d1", "/d2"].map(Path::new) {
-                for directory in machine.disk.list(dir).unwrap_or_default() {
+                for directory in machine.disk.list_entries(dir).unwrap_or_default() {
                     let is_tiered = STATIC_TOPICS.iter().any(|topic| directory.name.starts_with(topic));
-                    let files = machine.disk.list(&dir.join(&directory.name)).unwrap_or_default();
+                    let files = machine.disk.list_entries(&dir.join(&directory.name)).unwrap_or_default();
                     let segments = files.iter().filter(|file| file.name.ends_with(".log")).count();
                     if is_tiered && segments > 2 {
                         return Some(format!("{} still has {segments} local segments", directory.name));

@@ -2,12 +2,13 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{
-    ACKS_ALL, count, create_topic, list_offset, list_offsets_body, now_ms, produce, send_request, string,
+    ACKS_ALL, create_topic, encode_array_len, encode_string, list_offset, list_offsets_body, now_ms, produce,
+    send_request,
 };
-use conformance::batch_builder::{HandcraftedBatch, varint};
+use conformance::batch_builder::{HandcraftedBatch, write_varint};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::wire::{connect, frame};
+use conformance::wire::{connect, request_frame};
 use std::io::Write;
 
 const MESSAGE_TOO_LARGE: i16 = 10;
@@ -42,28 +43,28 @@ const MULTI_TOPIC_CONNECTIONS: usize = 2;
 /// a large all-zero value.
 fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
     vec![
-        ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip(100 * MIB)),
+        ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip_bomb(100 * MIB)),
         ("a snappy bomb of 19 MiB", SNAPPY, snappy_bomb(19 * MIB, None)),
         ("a snappy block that claims 4 GiB", SNAPPY, snappy_bomb(64, Some(u32::MAX))),
         ("an lz4 bomb of 200 MiB", LZ4, lz4_bomb(50)),
-        ("a zstd bomb of 500 MiB", ZSTD, zstd(500 * MIB, 20)),
-        ("a zstd bomb beyond 2 GiB", ZSTD, zstd(2100 * MIB, 20)),
+        ("a zstd bomb of 500 MiB", ZSTD, zstd_bomb(500 * MIB, 20)),
+        ("a zstd bomb beyond 2 GiB", ZSTD, zstd_bomb(2100 * MIB, 20)),
     ]
 }
 
 /// Wraps a compressed payload in a batch.
-fn batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
+fn compressed_batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
     let time = now_ms();
     let attributes = codec;
     HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::new(time, &[]) }.bytes()
 }
 
 pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
     for (number, (description, codec, payload)) in bombs().into_iter().enumerate() {
-        let bytes = batch(codec, payload);
+        let bytes = compressed_batch(codec, payload);
         ensure(bytes.len() < MIB, || format!("{description} is too large when compressed: {} bytes", bytes.len()))?;
         let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
         ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
@@ -91,15 +92,15 @@ pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Re
 }
 
 pub(in super::super) fn zstd_windows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut streams = [connect(&target.node.address)?, connect(&target.node.address)?];
     create_topic(&mut streams[0], "any", &[])?;
-    let bytes = batch(ZSTD, zstd(300 * MIB, 27));
+    let bytes = compressed_batch(ZSTD, zstd_bomb(300 * MIB, 27));
     for attempt in 0..4 {
         let (error, _) = produce(&mut streams[attempt % 2], "any", ACKS_ALL, &bytes)?;
         ensure(error == 0, || format!("a record of 300 MiB was rejected with error {error}"))?;
     }
-    let (error, _) = produce(&mut streams[0], "any", ACKS_ALL, &batch(ZSTD, zstd(1000, 31)))?;
+    let (error, _) = produce(&mut streams[0], "any", ACKS_ALL, &compressed_batch(ZSTD, zstd_bomb(1000, 31)))?;
     ensure(error != 0, || "a window of 2 GiB was accepted".to_owned())?;
     target.finish(context, "zstd windows of 128 MiB", MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB)
 }
@@ -107,16 +108,28 @@ pub(in super::super) fn zstd_windows(context: &ScenarioContext<'_>) -> Result<()
 /// Sends many decompression bombs in one Produce request. The broker must apply the size limit for a single batch to
 /// their combined decompressed size.
 pub(in super::super) fn many_bombs_in_one_request(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
-    let bytes = batch(ZSTD, zstd(600 * MIB, 20));
-    let mut body =
-        [&(-1_i16).to_be_bytes()[..], &ACKS_ALL.to_be_bytes(), &30_000_i32.to_be_bytes(), &count(BATCHES_PER_REQUEST)]
-            .concat();
+    let bytes = compressed_batch(ZSTD, zstd_bomb(600 * MIB, 20));
+    let mut body = [
+        &(-1_i16).to_be_bytes()[..],
+        &ACKS_ALL.to_be_bytes(),
+        &30_000_i32.to_be_bytes(),
+        &encode_array_len(BATCHES_PER_REQUEST),
+    ]
+    .concat();
     for number in 0..BATCHES_PER_REQUEST {
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
-        body.extend([&string(topic.as_bytes())[..], &count(1), &0_i32.to_be_bytes(), &count(bytes.len())].concat());
+        body.extend(
+            [
+                &encode_string(topic.as_bytes())[..],
+                &encode_array_len(1),
+                &0_i32.to_be_bytes(),
+                &encode_array_len(bytes.len()),
+            ]
+            .concat(),
+        );
         body.extend(&bytes);
     }
     let response = send_request(&mut stream, 0, 7, &body)?;
@@ -135,9 +148,9 @@ pub(in super::super) fn many_bombs_in_one_request(context: &ScenarioContext<'_>)
 /// pipeline many requests, and others put many lookups into one request. Each lookup takes about 100 ms, and the event
 /// loop must serve other connections between any two lookups.
 pub(in super::super) fn timestamp_lookups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
-    let bytes = batch(ZSTD, zstd(600 * MIB, 20));
+    let bytes = compressed_batch(ZSTD, zstd_bomb(600 * MIB, 20));
     let topics: Vec<String> = (0..TOPICS_PER_LOOKUP).map(|number| format!("any{number}")).collect();
     for topic in &topics {
         create_topic(&mut stream, topic, &[])?;
@@ -149,7 +162,7 @@ pub(in super::super) fn timestamp_lookups(context: &ScenarioContext<'_>) -> Resu
     for (connections, lookups, body) in
         [(PIPELINING_CONNECTIONS, PIPELINED_LOOKUPS, single), (MULTI_TOPIC_CONNECTIONS, 2, all)]
     {
-        let frames: Vec<u8> = (0..lookups).flat_map(|id| frame(2, 1, id, &body)).collect();
+        let frames: Vec<u8> = (0..lookups).flat_map(|id| request_frame(2, 1, id, &body)).collect();
         for _ in 0..connections {
             let mut stream = connect(&target.node.address)?;
             stream.write_all(&frames).context("look-ups")?;
@@ -166,15 +179,15 @@ pub(in super::super) fn timestamp_lookups(context: &ScenarioContext<'_>) -> Resu
 /// Encodes a record up to its value of `zeros` zero bytes. The header count after the value is one more zero.
 fn record_prefix(zeros: usize) -> Vec<u8> {
     let mut body = vec![0, 0, 0, 1];
-    varint(&mut body, zeros as i64);
+    write_varint(&mut body, zeros as i64);
     let mut head = Vec::new();
-    varint(&mut head, (body.len() + zeros + 1) as i64);
+    write_varint(&mut head, (body.len() + zeros + 1) as i64);
     [head, body].concat()
 }
 
 /// Builds a zstd frame of RLE blocks, each encoding 128 KiB in four bytes.
-fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
-    const BLOCK: usize = 128 << 10;
+fn zstd_bomb(zeros: usize, window_log: u8) -> Vec<u8> {
+    const RLE_BLOCK_BYTES: usize = 128 << 10;
     let block = |last: bool, kind: u32, size: usize| {
         let header = u32::from(last) | kind << 1 | (size as u32) << 3;
         header.to_le_bytes()[..3].to_vec()
@@ -184,7 +197,7 @@ fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
     out.extend([block(false, 0, head.len()), head].concat());
     let mut left = zeros + 1;
     while left > 0 {
-        let size = left.min(BLOCK);
+        let size = left.min(RLE_BLOCK_BYTES);
         left -= size;
         out.extend(block(left == 0, 1, size));
         out.push(0);
@@ -267,31 +280,31 @@ impl DeflateBitWriter {
     }
 
     /// Writes a Huffman code, most significant bit first.
-    fn code(&mut self, code: u32, count: u32) {
+    fn write_huffman_code(&mut self, code: u32, count: u32) {
         (0..count).rev().for_each(|bit| self.write_bits(code >> bit & 1, 1));
     }
 
     /// Writes a literal in the fixed Huffman code.
     fn write_literal(&mut self, byte: u8) {
         match byte {
-            0..=143 => self.code(0x30 + u32::from(byte), 8),
-            _ => self.code(0x190 + u32::from(byte) - 144, 9),
+            0..=143 => self.write_huffman_code(0x30 + u32::from(byte), 8),
+            _ => self.write_huffman_code(0x190 + u32::from(byte) - 144, 9),
         }
     }
 }
 
 /// Builds a gzip stream with one fixed-Huffman block, which encodes each 258 zeros in 13 bits. The stream's checksum is
 /// wrong, but a reader only finds out after decompressing everything.
-fn gzip(zeros: usize) -> Vec<u8> {
+fn gzip_bomb(zeros: usize) -> Vec<u8> {
     let mut bits = DeflateBitWriter::default();
     bits.write_bits(0b011, 3);
     record_prefix(zeros).into_iter().chain([0]).for_each(|byte| bits.write_literal(byte));
     for _ in 0..zeros / 258 {
-        bits.code(0b1100_0101, 8);
-        bits.code(0, 5);
+        bits.write_huffman_code(0b1100_0101, 8);
+        bits.write_huffman_code(0, 5);
     }
     (0..zeros % 258).for_each(|_| bits.write_literal(0));
-    bits.code(0, 7);
+    bits.write_huffman_code(0, 7);
     let header = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
     [&header[..], &bits.out, &[1; 8]].concat()
 }

@@ -2,7 +2,7 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{ACKS_ALL, now_ms, produce};
-use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, now};
@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// The number of connections in S13.
-const CONNECTIONS: u64 = 10_000;
+const IDLE_CONNECTION_COUNT: u64 = 10_000;
 /// The memory allowance per connection, in bytes.
 const CONNECTION_BYTES_MAX: u64 = 20 << 10;
 /// The allowance for other open files on each side.
@@ -45,7 +45,7 @@ const LARGE_RECORD_BYTES: usize = 900_000;
 /// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
 /// client needs the memory.
 pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
+    let plan = context.launch_config()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (part, mut sent) = (vec![0; 64 << 10], 0);
@@ -67,7 +67,7 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
     // This well-behaved client's frame does not fit in the per-connection buffer, so it needs the shared request memory
     // that the attackers hold.
     let mut honest = connect(&target.node.address)?;
-    let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
+    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
     let started = now();
     let (error, _) = produce(&mut honest, "honest", ACKS_ALL, &batch)
         .context("producing a large record during partial large frames")?;
@@ -84,7 +84,8 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
 /// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
 /// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
 pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with_config("connections.max.idle.ms", IDLE_MS))?;
+    let target =
+        NodeUnderAttack::start(context, context.launch_config()?.with_config("connections.max.idle.ms", IDLE_MS))?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (mut stalled, mut dripping) = (Vec::new(), Vec::new());
     for _ in 0..SLOW_CONNECTIONS {
@@ -128,8 +129,8 @@ fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
 
 /// Opens 10,000 connections that each send one request and then stay idle.
 pub(in super::super) fn ten_thousand_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let connections = raise_fd_limit(context, CONNECTIONS)?;
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let connections = raise_fd_limit(context, IDLE_CONNECTION_COUNT)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let before = resident_kib(&target.node)?;
     let started = now();
     let mut open = Vec::new();
@@ -168,7 +169,7 @@ pub(in super::super) fn raise_fd_limit(context: &ScenarioContext<'_>, connection
     if fit < connections {
         let reason =
             format!("the open file limit on this machine is {most}: using {fit} connections instead of {connections}");
-        context.skipped.borrow_mut().push(("all_of_them".to_owned(), reason));
+        context.skipped_parts.borrow_mut().push(("all_of_them".to_owned(), reason));
     }
     Ok(fit)
 }

@@ -3,19 +3,20 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{
-    ACKS_ALL, count, create_topic, fetch, list_offset, now_ms, produce, produce_body, send_request, string,
+    ACKS_ALL, create_topic, encode_array_len, encode_string, fetch, list_offset, now_ms, produce, produce_body,
+    send_request,
 };
-use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::process::now;
-use conformance::wire::{connect, frame, read_frame};
+use conformance::wire::{connect, read_frame, request_frame};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// The replica IDs for S24: the node's own, others, and the maximum.
-const REPLICAS: [i32; 4] = [1, 2, 7, i32::MAX];
+const FAKE_REPLICA_IDS: [i32; 4] = [1, 2, 7, i32::MAX];
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
 /// The number of producer IDs, and of groups, in S47.
@@ -35,13 +36,13 @@ const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);
 /// Sends fetches with fake replica IDs. They must return no records, must not affect the high watermark, and must not
 /// add replicas to the partition.
 pub(in super::super) fn fake_replicas(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "followed", &[])?;
-    let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"not for replicas"))]).bytes();
+    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"not for replicas"))]).bytes();
     let (error, first) = produce(&mut stream, "followed", ACKS_ALL, &batch)?;
     ensure(error == 0, || format!("produce returned error {error}"))?;
-    for replica in REPLICAS {
+    for replica in FAKE_REPLICA_IDS {
         // Fetch at an existing offset, at the log end offset, and far beyond it. Each fetch claims that the fake
         // replica has all records before that offset.
         for offset in [first, first + 1, first + 1_000_000] {
@@ -58,8 +59,9 @@ pub(in super::super) fn fake_replicas(context: &ScenarioContext<'_>) -> Result<(
         "a consumer received no records".to_owned()
     })?;
     // The Metadata v1 response ends with the replicas and ISR of its only partition.
-    let metadata = send_request(&mut stream, 3, 1, &[&count(1)[..], &string(b"followed")].concat())?;
-    let replicas = [&count(1)[..], &1_i32.to_be_bytes(), &count(1), &1_i32.to_be_bytes()].concat();
+    let metadata = send_request(&mut stream, 3, 1, &[&encode_array_len(1)[..], &encode_string(b"followed")].concat())?;
+    let replicas =
+        [&encode_array_len(1)[..], &1_i32.to_be_bytes(), &encode_array_len(1), &1_i32.to_be_bytes()].concat();
     ensure(metadata.ends_with(&replicas), || format!("the replicas are now {metadata:?}"))?;
     target.finish(context, "fake replicas", MAX_RSS_GROWTH_KIB)
 }
@@ -68,7 +70,8 @@ pub(in super::super) fn fake_replicas(context: &ScenarioContext<'_>) -> Result<(
 /// records.
 fn fetch_as_replica(stream: &mut TcpStream, replica: i32, offset: i64) -> Result<(i16, usize), TestError> {
     let head = [replica.to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 65_536_i32.to_be_bytes()].concat();
-    let topic = [&count(1)[..], &string(b"followed"), &count(1), &0_i32.to_be_bytes()].concat();
+    let topic =
+        [&encode_array_len(1)[..], &encode_string(b"followed"), &encode_array_len(1), &0_i32.to_be_bytes()].concat();
     let body = [&head[..], &[0], &topic, &offset.to_be_bytes(), &65_536_i32.to_be_bytes()].concat();
     let response = send_request(stream, 1, 4, &body)?;
     // The layout is correlation ID, throttle time, counts and topic name, then the partition's index, error code, two
@@ -83,16 +86,17 @@ fn fetch_as_replica(stream: &mut TcpStream, replica: i32, offset: i64) -> Result
 /// Produces with 100,000 producer IDs and commits with 100,000 groups. Each must use little memory while its state is
 /// retained.
 pub(in super::super) fn many_producers_and_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with_config("offsets.topic.num.partitions", "1"))?;
+    let target =
+        NodeUnderAttack::start(context, context.launch_config()?.with_config("offsets.topic.num.partitions", "1"))?;
     let before = resident_kib(&target.node)?;
     let until = now() + SCENARIO_TIMEOUT;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "written", &[])?;
     send_pipelined(&mut stream, until, "producers", |number| {
-        let mut batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]);
+        let mut batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]);
         // The node assigns small producer IDs, so IDs from one million up have not been assigned to any producer.
         batch.producer = (1_000_000 + number as i64, 0, 0);
-        frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))
+        request_frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))
     })?;
     // Records acknowledged with acks=1 become visible once they are on disk.
     let mut end = 0;
@@ -103,17 +107,24 @@ pub(in super::super) fn many_producers_and_groups(context: &ScenarioContext<'_>)
     target.await_canary_round_trip()?;
     let after_producers = resident_kib(&target.node)?;
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
-    while send_request(&mut stream, 10, 0, &string(b"group-0"))?.get(4..6) != Some(&[0, 0]) {
+    while send_request(&mut stream, 10, 0, &encode_string(b"group-0"))?.get(4..6) != Some(&[0, 0]) {
         ensure(now() < until, || "timed out waiting for a coordinator".to_owned())?;
     }
     send_pipelined(&mut stream, until, "groups", |number| {
         // OffsetCommit v2 without a generation or member ID: one topic, one partition, offset 5, no metadata.
         let group =
-            [string(format!("group-{number}").as_bytes()), (-1_i32).to_be_bytes().to_vec(), string(b"")].concat();
-        let topic =
-            [&count(1)[..], &string(b"written"), &count(1), &0_i32.to_be_bytes(), &5_i64.to_be_bytes(), &[0xFF, 0xFF]]
+            [encode_string(format!("group-{number}").as_bytes()), (-1_i32).to_be_bytes().to_vec(), encode_string(b"")]
                 .concat();
-        frame(8, 2, number as i32, &[&group[..], &(-1_i64).to_be_bytes(), &topic].concat())
+        let topic = [
+            &encode_array_len(1)[..],
+            &encode_string(b"written"),
+            &encode_array_len(1),
+            &0_i32.to_be_bytes(),
+            &5_i64.to_be_bytes(),
+            &[0xFF, 0xFF],
+        ]
+        .concat();
+        request_frame(8, 2, number as i32, &[&group[..], &(-1_i64).to_be_bytes(), &topic].concat())
     })?;
     let (of_producers, of_groups) =
         (after_producers.saturating_sub(before), resident_kib(&target.node)?.saturating_sub(after_producers));

@@ -1,10 +1,12 @@
 //! Oversized requests and floods: S08, S12, S14, S48.
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
-use super::requests::{count, create_partitioned_topic, create_topic, fetch_body, send_request, string};
+use super::requests::{
+    create_partitioned_topic, create_topic, encode_array_len, encode_string, fetch_body, send_request,
+};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::wire::{connect, expect_close, frame, read_frame};
+use conformance::wire::{connect, expect_close, read_frame, request_frame};
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -41,7 +43,7 @@ const MAX_RESPONSE_KIB: u64 = 60;
 const NON_KAFKA_CONNECTIONS: usize = 2_000;
 
 /// The number of fetch sessions that attack S48 creates. Each session has [`SESSION_PARTITIONS`] partitions.
-const SESSIONS: usize = 3_000;
+const FETCH_SESSION_COUNT: usize = 3_000;
 const SESSION_PARTITIONS: usize = 1_000;
 /// The memory allowance for all sessions, in KiB. The node caches at most 200,000 partitions.
 const MAX_FETCH_SESSIONS_KIB: u64 = 96 << 10;
@@ -62,40 +64,45 @@ fn expect_response_or_close(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), 
 
 /// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
 pub(in super::super) fn huge_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with_config("num.partitions", "1"))?;
-    let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| string(format!("{number:x}").as_bytes()));
-    let metadata = [&count(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &frame(3, 4, 1, &metadata)).context("Metadata")?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?.with_config("num.partitions", "1"))?;
+    let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| encode_string(format!("{number:x}").as_bytes()));
+    let metadata = [&encode_array_len(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
+    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(3, 4, 1, &metadata))
+        .context("Metadata")?;
     target.await_canary_round_trip().context("during a huge Metadata request")?;
 
     // First one unknown topic with a million partitions, then a million topics without partitions.
     let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
-    let mut fetch = [&head[..], &[0], &count(1), &string(b"none"), &count(ENTRIES_PER_REQUEST)].concat();
+    let mut fetch =
+        [&head[..], &[0], &encode_array_len(1), &encode_string(b"none"), &encode_array_len(ENTRIES_PER_REQUEST)]
+            .concat();
     for partition in 0..ENTRIES_PER_REQUEST {
-        fetch.extend([&count(partition)[..], &[0; 8], &[0, 0, 4, 0]].concat());
+        fetch.extend([&encode_array_len(partition)[..], &[0; 8], &[0, 0, 4, 0]].concat());
     }
-    expect_response_or_close(&mut connect(&target.node.address)?, &frame(1, 4, 1, &fetch)).context("Fetch")?;
+    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(1, 4, 1, &fetch)).context("Fetch")?;
     target.await_canary_round_trip().context("during a huge Fetch request")?;
-    let empty: Vec<u8> = (0..ENTRIES_PER_REQUEST).flat_map(|_| [&[0, 1, b't'][..], &count(0)].concat()).collect();
-    let fetch = [&head[..], &[0], &count(ENTRIES_PER_REQUEST), &empty].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &frame(1, 4, 1, &fetch))
+    let empty: Vec<u8> =
+        (0..ENTRIES_PER_REQUEST).flat_map(|_| [&[0, 1, b't'][..], &encode_array_len(0)].concat()).collect();
+    let fetch = [&head[..], &[0], &encode_array_len(ENTRIES_PER_REQUEST), &empty].concat();
+    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(1, 4, 1, &fetch))
         .context("Fetch of many topics")?;
     target.await_canary_round_trip().context("during a Fetch of many topics")?;
 
     // Invalid topic names, with auto-creation enabled.
-    let names = (0..AUTO_CREATED_TOPICS).flat_map(|number| string(format!("{number:x}/no").as_bytes()));
-    let metadata = [&count(AUTO_CREATED_TOPICS)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &frame(3, 4, 1, &metadata))
+    let names = (0..AUTO_CREATED_TOPICS).flat_map(|number| encode_string(format!("{number:x}/no").as_bytes()));
+    let metadata = [&encode_array_len(AUTO_CREATED_TOPICS)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
+    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(3, 4, 1, &metadata))
         .context("auto-creating topics")?;
     target.finish(context, "requests with a million entries", MAX_HUGE_REQUEST_KIB)
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.
 pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let all_topics = (-1_i32).to_be_bytes();
-    let requests: Vec<u8> =
-        (0..500).flat_map(|id| [frame(3, 1, id, &all_topics), frame(18, 0, id, &[])].concat()).collect();
+    let requests: Vec<u8> = (0..500)
+        .flat_map(|id| [request_frame(3, 1, id, &all_topics), request_frame(18, 0, id, &[])].concat())
+        .collect();
     let mut floods = Vec::new();
     let mut backpressured = 0;
     for _ in 0..FLOOD_CONNECTIONS {
@@ -135,15 +142,15 @@ pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) ->
 /// Queues large responses behind a delayed response on the same connection. The queued responses must count toward the
 /// connection's memory limit, and must arrive in order.
 pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_partitioned_topic(&mut stream, "wide", WIDE_TOPIC_PARTITIONS)?;
     create_topic(&mut stream, "quiet", &[])?;
-    let waiting = frame(1, 4, 0, &fetch_body("quiet", 0, WAIT_MS, 1));
+    let waiting = request_frame(1, 4, 0, &fetch_body("quiet", 0, WAIT_MS, 1));
     let mut blocked_streams = Vec::new();
     for _ in 0..BLOCKED_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
-        let requests = (1..=REQUESTS_PER_CONNECTION).flat_map(|id| frame(3, 1, id, &(-1_i32).to_be_bytes()));
+        let requests = (1..=REQUESTS_PER_CONNECTION).flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes()));
         stream.write_all(&waiting.iter().copied().chain(requests).collect::<Vec<u8>>()).context("requests")?;
         blocked_streams.push(stream);
     }
@@ -162,11 +169,12 @@ pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioCo
 /// Opens many connections that request large responses and never read them. The memory that the node holds for these
 /// responses must stay bounded.
 pub(in super::super) fn unread_responses_on_many_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with_config("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
+    let plan =
+        context.launch_config()?.with_config("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     create_partitioned_topic(&mut connect(&target.node.address)?, "wide", WIDE_TOPIC_PARTITIONS)?;
     let requests: Vec<u8> =
-        (0..REQUESTS_PER_CONNECTION).flat_map(|id| frame(3, 1, id, &(-1_i32).to_be_bytes())).collect();
+        (0..REQUESTS_PER_CONNECTION).flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes())).collect();
     let mut deaf = Vec::new();
     for number in 0..NON_READING_CONNECTIONS {
         let mut stream = connect(&target.node.address).context(format!("connection {number}"))?;
@@ -183,7 +191,7 @@ pub(in super::super) fn unread_responses_on_many_connections(context: &ScenarioC
 
 /// Sends HTTP, TLS and random bytes many times. The node must log only a few lines.
 pub(in super::super) fn non_kafka_traffic(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let payloads = super::frames::non_kafka_payloads();
     for number in 0..NON_KAFKA_CONNECTIONS {
         let (description, bytes) = &payloads[number % payloads.len()];
@@ -200,17 +208,25 @@ pub(in super::super) fn non_kafka_traffic(context: &ScenarioContext<'_>) -> Resu
 
 /// Creates fetch sessions that are never used again.
 pub(in super::super) fn fetch_sessions(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "there", &[])?;
     // Fetch v7: session ID 0 with epoch 0 requests a new session.
     let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
-    let mut body = [&head[..], &[0], &[0; 8], &count(1), &string(b"there"), &count(SESSION_PARTITIONS)].concat();
+    let mut body = [
+        &head[..],
+        &[0],
+        &[0; 8],
+        &encode_array_len(1),
+        &encode_string(b"there"),
+        &encode_array_len(SESSION_PARTITIONS),
+    ]
+    .concat();
     for partition in 0..SESSION_PARTITIONS {
-        body.extend([&count(partition)[..], &[0; 16], &[0, 0, 4, 0]].concat());
+        body.extend([&encode_array_len(partition)[..], &[0; 16], &[0, 0, 4, 0]].concat());
     }
-    body.extend(count(0));
-    for _ in 0..SESSIONS {
+    body.extend(encode_array_len(0));
+    for _ in 0..FETCH_SESSION_COUNT {
         send_request(&mut stream, 1, 7, &body)?;
     }
     target.finish(context, "fetch sessions", MAX_FETCH_SESSIONS_KIB)

@@ -2,10 +2,10 @@
 //! close the sender's connection, but other clients must not be affected. Also tests request pipelining.
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
-use super::requests::{count, string};
+use super::requests::{encode_array_len, encode_string};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
-use conformance::wire::{api_versions, connect, expect_close, frame, parse_api_versions, read_frame};
+use conformance::wire::{api_versions, connect, expect_close, parse_api_versions, read_frame, request_frame};
 use std::io::Write;
 
 /// The number of times that each frame is sent.
@@ -30,7 +30,7 @@ fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
     let sized = |size: i32, rest: &[u8]| [&size.to_be_bytes()[..], rest].concat();
     let array = |count: i32| count.to_be_bytes();
     // Builds a DescribeCluster v0 request with the given tagged fields section.
-    let tags = |section: &[u8]| frame(60, 0, 1, &[&[0, 0][..], section].concat());
+    let tags = |section: &[u8]| request_frame(60, 0, 1, &[&[0, 0][..], section].concat());
     let many_tags: Vec<u8> = (0..20_000_u32).flat_map(|_| [5, 0]).collect();
     let mut frames = non_kafka_payloads();
     frames.extend(vec![
@@ -39,34 +39,40 @@ fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
         ("S02 the smallest negative size", sized(i32::MIN, &[])),
         ("S02 an empty frame", sized(0, &[0; 16])),
         ("S04 a header that ends after the API key", sized(2, &[0, 3])),
-        ("S04 a Metadata request with a huge array", frame(3, 1, 1, &array(i32::MAX))),
-        ("S04 a Metadata request with a huge string", frame(3, 1, 1, &[&array(1)[..], &[0x7f, 0xff], b"x"].concat())),
-        ("S04 a null in a non-nullable field", frame(3, 1, 1, &[&array(1)[..], &[0xff, 0xff]].concat())),
+        ("S04 a Metadata request with a huge array", request_frame(3, 1, 1, &array(i32::MAX))),
+        (
+            "S04 a Metadata request with a huge string",
+            request_frame(3, 1, 1, &[&array(1)[..], &[0x7f, 0xff], b"x"].concat()),
+        ),
+        ("S04 a null in a non-nullable field", request_frame(3, 1, 1, &[&array(1)[..], &[0xff, 0xff]].concat())),
         (
             "S04 a Metadata v9 request with a compact array of 4 billion",
-            frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
+            request_frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
         ),
-        ("S04 a truncated Produce request", frame(0, 3, 1, &[0xff, 0xff, 0, 1, 0, 0])),
-        ("S05 an unterminated varint", frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
-        ("S05 a varint over 32 bits", frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])),
+        ("S04 a truncated Produce request", request_frame(0, 3, 1, &[0xff, 0xff, 0, 1, 0, 0])),
+        ("S05 an unterminated varint", request_frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
+        ("S05 a varint over 32 bits", request_frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])),
         ("S06 2^31 tagged fields", tags(&[0xff, 0xff, 0xff, 0xff, 7, 0, 0])),
         ("S06 a duplicate tagged field", tags(&[2, 5, 0, 5, 0])),
         ("S06 20,000 tagged fields", tags(&[&[0xa0, 0x9c, 1][..], &many_tags].concat())),
-        ("S07 a million elements of two bytes", frame(3, 1, 1, &[&count(1_000_000)[..], &vec![0; 2_000_000]].concat())),
-        ("S09 an unknown API key", frame(3_000, 0, 1, &[])),
-        ("S09 a negative API key", frame(-7, 0, 1, &[])),
-        ("S09 a version that Fetch does not have", frame(1, 99, 1, &[])),
-        ("S09 a negative version", frame(3, -1, 1, &[])),
-        ("S10 a voter's Vote", frame(52, 0, 1, &[&[0, 0][..], &[0; 32]].concat())),
-        ("S10 a broker's registration", frame(62, 0, 1, &[0; 64])),
-        ("S10 a forwarded request", frame(58, 0, 1, &[&[0][..], &string(b"x")].concat())),
-        ("a string that is not UTF-8", frame(3, 1, 1, &[&array(1)[..], &[0, 2, 0xff, 0xfe]].concat())),
+        (
+            "S07 a million elements of two bytes",
+            request_frame(3, 1, 1, &[&encode_array_len(1_000_000)[..], &vec![0; 2_000_000]].concat()),
+        ),
+        ("S09 an unknown API key", request_frame(3_000, 0, 1, &[])),
+        ("S09 a negative API key", request_frame(-7, 0, 1, &[])),
+        ("S09 a version that Fetch does not have", request_frame(1, 99, 1, &[])),
+        ("S09 a negative version", request_frame(3, -1, 1, &[])),
+        ("S10 a voter's Vote", request_frame(52, 0, 1, &[&[0, 0][..], &[0; 32]].concat())),
+        ("S10 a broker's registration", request_frame(62, 0, 1, &[0; 64])),
+        ("S10 a forwarded request", request_frame(58, 0, 1, &[&[0][..], &encode_string(b"x")].concat())),
+        ("a string that is not UTF-8", request_frame(3, 1, 1, &[&array(1)[..], &[0, 2, 0xff, 0xfe]].concat())),
     ]);
     frames
 }
 
 pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     for (description, bytes) in malformed_frame_cases() {
         // For these frames, the node may either respond or close the connection. Kafka responds: it replaces invalid
         // UTF-8 and treats an empty topic name as an unknown topic.
@@ -97,9 +103,9 @@ pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Resul
 /// KIP-511: a client with an unsupported ApiVersions version gets the supported versions in a v0 response, which every
 /// client can read.
 pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+    let node = context.launch_config()?.start(context)?;
     let mut stream = connect(&node.address)?;
-    stream.write_all(&frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).context("ApiVersions 77")?;
+    stream.write_all(&request_frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).context("ApiVersions 77")?;
     let (error, rows) = parse_api_versions(&read_frame(&mut stream)?, 5)?;
     ensure(error == 35, || format!("error {error}, expected UNSUPPORTED_VERSION (35)"))?;
     ensure(rows.iter().any(|&(key, _, highest)| key == 18 && highest >= 3), || {
@@ -123,13 +129,13 @@ pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) ->
     node.stop()
 }
 
-pub(in super::super) fn pipelining(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.start(context)?;
+pub(in super::super) fn pipelined_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.launch_config()?.start(context)?;
     let mut stream = connect(&node.address)?;
     // Alternate Metadata (slower) and ApiVersions (fast) requests, and split the stream in the middle of a frame.
     let all_topics = (-1_i32).to_be_bytes();
     let frames: Vec<u8> = (0..100)
-        .flat_map(|id| if id % 2 == 0 { frame(3, 1, id, &all_topics) } else { frame(18, 0, id, &[]) })
+        .flat_map(|id| if id % 2 == 0 { request_frame(3, 1, id, &all_topics) } else { request_frame(18, 0, id, &[]) })
         .collect();
     let (start, rest) = frames.split_at(frames.len() / 2 + 3);
     stream.write_all(start).and_then(|()| stream.flush()).context("writing the first half")?;

@@ -3,7 +3,7 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{ACKS_ALL, create_topic, list_offset, now_ms, produce};
-use conformance::batch_builder::{HandcraftedBatch, length_prefixed, record, varint};
+use conformance::batch_builder::{HandcraftedBatch, encode_record, length_prefixed, write_varint};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::wire::connect;
@@ -15,8 +15,8 @@ const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
 /// Kafka's error for a transactional batch in a request without a transactional id.
 const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 
-const CONTROL: i16 = 0x20;
-const TRANSACTIONAL: i16 = 0x10;
+const CONTROL_FLAG: i16 = 0x20;
+const TRANSACTIONAL_FLAG: i16 = 0x10;
 /// A thousand years, in milliseconds.
 const THOUSAND_YEARS_MS: i64 = 365 * 86_400_000 * 1_000;
 
@@ -24,7 +24,10 @@ const THOUSAND_YEARS_MS: i64 = 365 * 86_400_000 * 1_000;
 type InvalidBatchCase = (&'static str, Vec<u8>, &'static str, Vec<i16>);
 
 fn valid_batch() -> HandcraftedBatch {
-    HandcraftedBatch::new(now_ms(), &[record(0, Some(b"k"), Some(b"v")), record(1, Some(b"k"), Some(b"v"))])
+    HandcraftedBatch::new(
+        now_ms(),
+        &[encode_record(0, Some(b"k"), Some(b"v")), encode_record(1, Some(b"k"), Some(b"v"))],
+    )
 }
 
 /// Builds a batch with one record whose body is `body`.
@@ -67,9 +70,9 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
         ),
         case(
             "S17 offset deltas that repeat",
-            HandcraftedBatch::new(now_ms(), &[record(0, None, None), record(0, None, None)]),
+            HandcraftedBatch::new(now_ms(), &[encode_record(0, None, None), encode_record(0, None, None)]),
         ),
-        case("S19 a control batch", HandcraftedBatch { attributes: CONTROL, ..valid_batch() }),
+        case("S19 a control batch", HandcraftedBatch { attributes: CONTROL_FLAG, ..valid_batch() }),
         ("S18 a wrong checksum", sum, "any", vec![CORRUPT_MESSAGE]),
         ("S18 a truncated batch", truncated, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
         ("S18 a batch with a declared length of 2 GiB", long, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
@@ -82,7 +85,7 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
         ),
         (
             "S19 a transactional batch without a producer",
-            HandcraftedBatch { attributes: TRANSACTIONAL, ..valid_batch() }.bytes(),
+            HandcraftedBatch { attributes: TRANSACTIONAL_FLAG, ..valid_batch() }.bytes(),
             "any",
             vec![TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
         ),
@@ -96,16 +99,16 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
     ]
 }
 
-fn records() -> Vec<InvalidBatchCase> {
+fn invalid_record_cases() -> Vec<InvalidBatchCase> {
     let case = |description, batch: HandcraftedBatch| (description, batch.bytes(), "any", vec![INVALID_RECORD]);
     let number = |value: i64| {
         let mut out = Vec::new();
-        varint(&mut out, value);
+        write_varint(&mut out, value);
         out
     };
     // The start of a record, up to its headers: attributes, timestamp delta, offset delta, null key and null value.
     let to_headers = [0, 0, 0, 1, 1];
-    let old = |time: i64| HandcraftedBatch::new(time, &[record(0, Some(b"k"), Some(b"v"))]).bytes();
+    let old = |time: i64| HandcraftedBatch::new(time, &[encode_record(0, Some(b"k"), Some(b"v"))]).bytes();
     vec![
         case("S23 2^31 - 1 headers", batch_with_raw_record(&[&to_headers[..], &number(i64::from(i32::MAX))].concat())),
         case("S23 a negative header count", batch_with_raw_record(&[&to_headers[..], &number(-1)].concat())),
@@ -137,7 +140,7 @@ fn records() -> Vec<InvalidBatchCase> {
         ),
         (
             "S22 no key in a compacted topic",
-            HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]).bytes(),
+            HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(b"v"))]).bytes(),
             "compacted",
             vec![INVALID_RECORD],
         ),
@@ -145,12 +148,12 @@ fn records() -> Vec<InvalidBatchCase> {
 }
 
 pub(in super::super) fn invalid_batches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "any", &[])?;
     create_topic(&mut stream, "recent", &[("message.timestamp.before.max.ms", "60000")])?;
     create_topic(&mut stream, "compacted", &[("cleanup.policy", "compact")])?;
-    for (description, bytes, topic, expected) in invalid_header_cases().into_iter().chain(records()) {
+    for (description, bytes, topic, expected) in invalid_header_cases().into_iter().chain(invalid_record_cases()) {
         let before = list_offset(&mut stream, topic, -1)?;
         let (error, _) = produce(&mut stream, topic, ACKS_ALL, &bytes).context(description)?;
         ensure(expected.contains(&error), || format!("{description}: error {error}, expected one of {expected:?}"))?;

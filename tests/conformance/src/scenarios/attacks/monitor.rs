@@ -2,10 +2,10 @@
 //! produces and fetches, and stays within its limits on memory use and log volume.
 
 use super::requests::{self, ACKS_ALL};
-use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, Node, Plan};
+use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::wire::connect;
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ const MAX_ROUND_TRIP_CPU_SECONDS: f64 = 20.0;
 /// The clock ticks per second in `/proc`, on every Linux system.
 const TICKS_PER_SECOND: f64 = 100.0;
 /// The topic of the well-behaved client.
-const TOPIC: &str = "honest";
+const CANARY_TOPIC: &str = "honest";
 
 /// A node under attack.
 pub(super) struct NodeUnderAttack {
@@ -41,10 +41,10 @@ pub(super) struct NodeUnderAttack {
 
 impl NodeUnderAttack {
     /// Starts the node and the well-behaved client, and takes the memory baseline.
-    pub(super) fn start(context: &ScenarioContext<'_>, plan: Plan) -> Result<NodeUnderAttack, TestError> {
+    pub(super) fn start(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<NodeUnderAttack, TestError> {
         let node = plan.start(context)?;
         let mut stream = connect(&node.address)?;
-        requests::create_topic(&mut stream, TOPIC, &[])?;
+        requests::create_topic(&mut stream, CANARY_TOPIC, &[])?;
         // Warm up first, so that one-time allocations (buffers, a segment file) are in the baseline.
         round_trip(&mut stream, 0)?;
         let (stop, round_trips) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -150,10 +150,10 @@ fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
 
 fn round_trip(stream: &mut TcpStream, number: u64) -> Result<(), TestError> {
     let value = format!("honest record {number}");
-    let batch = HandcraftedBatch::new(requests::now_ms(), &[record(0, None, Some(value.as_bytes()))]).bytes();
-    let (error, offset) = requests::produce(stream, TOPIC, ACKS_ALL, &batch)?;
+    let batch = HandcraftedBatch::new(requests::now_ms(), &[encode_record(0, None, Some(value.as_bytes()))]).bytes();
+    let (error, offset) = requests::produce(stream, CANARY_TOPIC, ACKS_ALL, &batch)?;
     ensure(error == 0, || format!("a valid record was rejected with error {error}"))?;
-    let fetched = requests::fetch(stream, TOPIC, offset)?;
+    let fetched = requests::fetch(stream, CANARY_TOPIC, offset)?;
     // The value is at the end of the batch, followed only by the header count.
     let was_fetched = fetched.windows(value.len()).any(|window| window == value.as_bytes());
     ensure(was_fetched, || format!("record {number} at offset {offset} was not fetched back"))

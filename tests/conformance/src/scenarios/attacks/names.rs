@@ -3,9 +3,10 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{
-    ACKS_ALL, count, create_topic, now_ms, produce_raw_topic, send_request, string, try_create_topic,
+    ACKS_ALL, create_topic, encode_array_len, encode_string, now_ms, produce_with_raw_topic_name, send_request,
+    try_create_topic,
 };
-use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::wire::{connect, read_frame};
@@ -37,14 +38,14 @@ fn hostile_names() -> Vec<Vec<u8>> {
 
 /// Builds a request frame with the given client ID.
 fn frame_with_client_id(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
-    let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1], &string(client)].concat();
+    let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1], &encode_string(client)].concat();
     let size = i32::try_from(head.len() + body.len()).unwrap_or(i32::MAX);
     [&size.to_be_bytes()[..], &head, body].concat()
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
 pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let address = target.node.address.clone();
     let mut stream = connect(&address)?;
     for name in hostile_names() {
@@ -57,27 +58,37 @@ pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(
         other.write_all(&frame_with_client_id(&name, 99, 7, &[])).context("sending an unknown API key")?;
         let error = try_create_topic(&mut stream, &name, &[])?;
         ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
-        let (error, _) = produce_raw_topic(&mut stream, &name, ACKS_ALL, &valid_batch())?;
+        let (error, _) = produce_with_raw_topic_name(&mut stream, &name, ACKS_ALL, &valid_batch())?;
         ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
-        send_request(&mut stream, 3, 4, &[&count(1)[..], &string(&name), &[1]].concat()).context("Metadata")?;
+        send_request(&mut stream, 3, 4, &[&encode_array_len(1)[..], &encode_string(&name), &[1]].concat())
+            .context("Metadata")?;
         // FindCoordinator v1 and JoinGroup v1, with the name as the group ID.
-        send_request(&mut stream, 10, 1, &[&string(&name)[..], &[0]].concat()).context("FindCoordinator")?;
-        let member =
-            [&string(&name)[..], &count(0), &string(b"consumer"), &count(1), &string(&name), &count(0)].concat();
-        let group = [&string(&name)[..], &10_000_i32.to_be_bytes(), &10_000_i32.to_be_bytes()].concat();
+        send_request(&mut stream, 10, 1, &[&encode_string(&name)[..], &[0]].concat()).context("FindCoordinator")?;
+        let member = [
+            &encode_string(&name)[..],
+            &encode_array_len(0),
+            &encode_string(b"consumer"),
+            &encode_array_len(1),
+            &encode_string(&name),
+            &encode_array_len(0),
+        ]
+        .concat();
+        let group = [&encode_string(&name)[..], &10_000_i32.to_be_bytes(), &10_000_i32.to_be_bytes()].concat();
         let mut joining = connect(&address)?;
         joining
             .write_all(&frame_with_client_id(
                 &name,
                 11,
                 1,
-                &[group, string(b""), member[member.len() - 4..].to_vec()].concat(),
+                &[group, encode_string(b""), member[member.len() - 4..].to_vec()].concat(),
             ))
             .context("JoinGroup")?;
         // IncrementalAlterConfigs v0 for a topic and a broker, with the name as both config key and value.
         for (kind, resource) in [(2_u8, &b"honest"[..]), (4, b"")] {
-            let config = [&string(&name)[..], &[0], &string(&name)].concat();
-            let body = [&count(1)[..], &[kind], &string(resource), &count(1), &config, &[0]].concat();
+            let config = [&encode_string(&name)[..], &[0], &encode_string(&name)].concat();
+            let body =
+                [&encode_array_len(1)[..], &[kind], &encode_string(resource), &encode_array_len(1), &config, &[0]]
+                    .concat();
             send_request(&mut stream, 44, 0, &body).context("IncrementalAlterConfigs")?;
         }
         // ApiVersions v3 with the name as the client software, truncated to fit a one-byte varint length.
@@ -101,7 +112,7 @@ pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(
 }
 
 fn valid_batch() -> Vec<u8> {
-    HandcraftedBatch::new(now_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
+    HandcraftedBatch::new(now_ms(), &[encode_record(0, Some(b"k"), Some(b"v"))]).bytes()
 }
 
 /// Returns the names of a directory's entries.
@@ -112,7 +123,7 @@ fn list_dir(dir: &Path) -> Result<BTreeSet<String>, TestError> {
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
 pub(in super::super) fn names_on_disk(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?;
+    let plan = context.launch_config()?;
     let data = plan.data.clone();
     let target = NodeUnderAttack::start(context, plan)?;
     let mut stream = connect(&target.node.address)?;
@@ -138,15 +149,20 @@ pub(in super::super) fn names_on_disk(context: &ScenarioContext<'_>) -> Result<(
         let error = try_create_topic(&mut stream, name.as_bytes(), &[])?;
         ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
         if name != "dots_and.lines" {
-            let (error, _) = produce_raw_topic(&mut stream, name.as_bytes(), ACKS_ALL, &valid_batch())?;
+            let (error, _) = produce_with_raw_topic_name(&mut stream, name.as_bytes(), ACKS_ALL, &valid_batch())?;
             ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
-            send_request(&mut stream, 3, 4, &[&count(1)[..], &string(name.as_bytes()), &[1]].concat())
-                .context("Metadata")?;
+            send_request(
+                &mut stream,
+                3,
+                4,
+                &[&encode_array_len(1)[..], &encode_string(name.as_bytes()), &[1]].concat(),
+            )
+            .context("Metadata")?;
         }
     }
     // Clients must not be able to produce to the group coordinator's topic.
-    send_request(&mut stream, 10, 1, &[&string(b"g")[..], &[0]].concat()).context("FindCoordinator")?;
-    let (error, _) = produce_raw_topic(&mut stream, b"__consumer_offsets", ACKS_ALL, &valid_batch())?;
+    send_request(&mut stream, 10, 1, &[&encode_string(b"g")[..], &[0]].concat()).context("FindCoordinator")?;
+    let (error, _) = produce_with_raw_topic_name(&mut stream, b"__consumer_offsets", ACKS_ALL, &valid_batch())?;
     ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;
     for (before, dir) in [(outside, &context.dir), (inside, &data)] {
         let new: Vec<String> = list_dir(dir)?.difference(&before).cloned().collect();

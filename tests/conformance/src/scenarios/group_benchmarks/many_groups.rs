@@ -3,24 +3,25 @@
 use super::super::attacks::connections;
 use super::consumer_protocol;
 use super::{
-    API_VERSIONS, Fields, HEARTBEAT, JOIN_GROUP, SYNC_GROUP, TICK_US, await_coordinator, bytes, cpu_ticks, string,
+    API_VERSIONS, HEARTBEAT_API_KEY, JOIN_GROUP, ResponseReader, SYNC_GROUP, TICK_US, await_coordinator, cpu_ticks,
+    encode_bytes, encode_string,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node;
 use conformance::process::now;
-use conformance::wire::{connect, frame, read_frame};
+use conformance::wire::{connect, read_frame, request_frame};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
 /// The number of groups. Each has [`MEMBERS_PER_GROUP`] members.
-const GROUPS: usize = 1_000;
+const GROUP_COUNT: usize = 1_000;
 const MEMBERS_PER_GROUP: usize = 10;
 /// The number of heartbeats that each member would send in a minute.
 const HEARTBEATS_PER_MEMBER: usize = 20;
 /// The heartbeat interval: the Java consumer's default for the classic protocol.
-const INTERVAL: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// The number of connections that all members share, unless the test sends heartbeats in real time. Sharing connections
 /// does not change the coordinator's cost per heartbeat.
 const CONNECTIONS: usize = 100;
@@ -29,14 +30,14 @@ const SESSION_MS: i32 = 1_000_000;
 
 /// The number of slices that the measurement is split into. Each slice measures every request kind in turn, so that
 /// changes in machine speed affect all kinds equally.
-const ALTERNATIONS: u32 = 5;
+const MEASUREMENT_SLICES: u32 = 5;
 
 /// How requests are sent.
 #[derive(Clone, Copy)]
 enum RequestSchedule {
     /// A fixed number of rounds, as fast as possible.
     Rounds(usize),
-    /// For the given duration, each member sends one request per [`INTERVAL`] on its own connection. The members' send
+    /// For the given duration, each member sends one request per [`HEARTBEAT_INTERVAL`] on its own connection. The members' send
     /// times are spread across the interval.
     RealTime(Duration),
 }
@@ -50,18 +51,18 @@ impl RequestSchedule {
         seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
     }
 
-    /// Returns the share of this schedule that runs in one of the [`ALTERNATIONS`] slices of the measurement.
-    fn per_alternation(self) -> RequestSchedule {
+    /// Returns the share of this schedule that runs in one of the [`MEASUREMENT_SLICES`] slices of the measurement.
+    fn per_slice(self) -> RequestSchedule {
         match self {
-            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / ALTERNATIONS as usize),
-            RequestSchedule::RealTime(lasts) => RequestSchedule::RealTime(lasts / ALTERNATIONS),
+            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / MEASUREMENT_SLICES as usize),
+            RequestSchedule::RealTime(lasts) => RequestSchedule::RealTime(lasts / MEASUREMENT_SLICES),
         }
     }
 
     fn connections(self) -> usize {
         match self {
             RequestSchedule::Rounds(_) => CONNECTIONS,
-            RequestSchedule::RealTime(_) => GROUPS * MEMBERS_PER_GROUP,
+            RequestSchedule::RealTime(_) => GROUP_COUNT * MEMBERS_PER_GROUP,
         }
     }
 }
@@ -76,7 +77,7 @@ struct LoadTestMember {
 
 /// Creates the members of all groups.
 fn members(prefix: &str, connections: usize) -> Vec<LoadTestMember> {
-    let all = GROUPS * MEMBERS_PER_GROUP;
+    let all = GROUP_COUNT * MEMBERS_PER_GROUP;
     let member = |number| LoadTestMember {
         connection: number * connections / all,
         group: format!("{prefix}-{}", number / MEMBERS_PER_GROUP),
@@ -104,12 +105,12 @@ impl RequestKind {
         }
         for member in members {
             let reply = read_frame(&mut connections[member.connection])?;
-            (self.on_response)(member, Fields(&reply[4..]))?;
+            (self.on_response)(member, ResponseReader(&reply[4..]))?;
         }
         Ok(())
     }
 
-    /// Sends one request per member in every [`INTERVAL`], with the members' send times spread across the interval.
+    /// Sends one request per member in every [`HEARTBEAT_INTERVAL`], with the members' send times spread across the interval.
     /// Returns the number of requests sent.
     fn send_in_real_time(
         &self,
@@ -117,7 +118,7 @@ impl RequestKind {
         connections: &mut [TcpStream],
         lasts: Duration,
     ) -> Result<usize, TestError> {
-        let gap = INTERVAL / u32::try_from(members.len()).unwrap_or(1);
+        let gap = HEARTBEAT_INTERVAL / u32::try_from(members.len()).unwrap_or(1);
         let start = now();
         for step in 0.. {
             let at = gap * step;
@@ -133,7 +134,7 @@ impl RequestKind {
             let connection = &mut connections[member.connection];
             connection.write_all(&(self.encode)(number, member)).context("sending")?;
             let reply = read_frame(connection)?;
-            (self.on_response)(member, Fields(&reply[4..]))?;
+            (self.on_response)(member, ResponseReader(&reply[4..]))?;
         }
         Ok(0)
     }
@@ -148,7 +149,7 @@ struct CpuCost {
 
 impl CpuCost {
     /// Sends the requests of one kind for one slice of the measurement, and adds their CPU cost to the total.
-    fn add(
+    fn measure_and_add(
         &mut self,
         pid: u32,
         schedule: RequestSchedule,
@@ -177,59 +178,61 @@ impl CpuCost {
 const BASELINE_REQUEST: RequestKind = RequestKind { encode: api_versions, on_response: |_, _| Ok(()) };
 const CLASSIC_JOIN: RequestKind = RequestKind { encode: classic_join, on_response: handle_join_response };
 const CLASSIC_SYNC: RequestKind = RequestKind { encode: classic_sync, on_response: expect_no_error };
-const CLASSIC: RequestKind = RequestKind { encode: classic_heartbeat, on_response: expect_no_error };
+const CLASSIC_HEARTBEAT: RequestKind = RequestKind { encode: classic_heartbeat, on_response: expect_no_error };
 const CONSUMER_HEARTBEAT: RequestKind =
     RequestKind { encode: consumer_heartbeat, on_response: handle_consumer_heartbeat };
 
 /// Encodes a request for the member with the given index.
 type MemberRequestEncoder = fn(usize, &LoadTestMember) -> Vec<u8>;
 /// Handles a member's response.
-type ResponseHandler = fn(&mut LoadTestMember, Fields<'_>) -> Result<(), TestError>;
+type ResponseHandler = fn(&mut LoadTestMember, ResponseReader<'_>) -> Result<(), TestError>;
 
 fn consumer_heartbeat(number: usize, member: &LoadTestMember) -> Vec<u8> {
-    consumer_protocol::heartbeat(&member.group, &format!("member-{number}"), member.epoch, "t", None)
+    consumer_protocol::consumer_heartbeat_request(&member.group, &format!("member-{number}"), member.epoch, "t", None)
 }
 
-fn handle_consumer_heartbeat(member: &mut LoadTestMember, reply: Fields<'_>) -> Result<(), TestError> {
+fn handle_consumer_heartbeat(member: &mut LoadTestMember, reply: ResponseReader<'_>) -> Result<(), TestError> {
     member.epoch = consumer_protocol::parse_heartbeat_response(reply)?.epoch;
     Ok(())
 }
 
 fn api_versions(_: usize, _: &LoadTestMember) -> Vec<u8> {
-    frame(API_VERSIONS, 0, 4, &[])
+    request_frame(API_VERSIONS, 0, 4, &[])
 }
 
 /// Encodes a classic JoinGroup in an old, non-flexible version.
 fn classic_join(_: usize, member: &LoadTestMember) -> Vec<u8> {
     let timeouts = [SESSION_MS.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
-    let subscription = [&[0, 0, 0, 0, 0, 1][..], &string("t"), &bytes(&[])].concat();
-    let protocol = [&1_i32.to_be_bytes()[..], &string("range"), &bytes(&subscription)].concat();
-    let body = [string(&member.group), timeouts, string(&member.id), string("consumer"), protocol].concat();
-    frame(JOIN_GROUP, 2, 1, &body)
+    let subscription = [&[0, 0, 0, 0, 0, 1][..], &encode_string("t"), &encode_bytes(&[])].concat();
+    let protocol = [&1_i32.to_be_bytes()[..], &encode_string("range"), &encode_bytes(&subscription)].concat();
+    let body = [encode_string(&member.group), timeouts, encode_string(&member.id), encode_string("consumer"), protocol]
+        .concat();
+    request_frame(JOIN_GROUP, 2, 1, &body)
 }
 
-fn handle_join_response(member: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), TestError> {
+fn handle_join_response(member: &mut LoadTestMember, mut reply: ResponseReader<'_>) -> Result<(), TestError> {
     let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
     ensure(code == 0, || format!("JoinGroup answered {code}"))?;
     member.epoch = reply.read_i32()?;
-    let (_protocol, _leader) = (reply.string()?, reply.string()?);
-    member.id = reply.string()?;
+    let (_protocol, _leader) = (reply.read_string()?, reply.read_string()?);
+    member.id = reply.read_string()?;
     Ok(())
 }
 
 fn classic_sync(_: usize, member: &LoadTestMember) -> Vec<u8> {
     // The leader assigns no partitions.
     let none = 0_i32.to_be_bytes();
-    let body = [&string(&member.group)[..], &member.epoch.to_be_bytes(), &string(&member.id), &none].concat();
-    frame(SYNC_GROUP, 1, 2, &body)
+    let body =
+        [&encode_string(&member.group)[..], &member.epoch.to_be_bytes(), &encode_string(&member.id), &none].concat();
+    request_frame(SYNC_GROUP, 1, 2, &body)
 }
 
 fn classic_heartbeat(_: usize, member: &LoadTestMember) -> Vec<u8> {
-    let body = [&string(&member.group)[..], &member.epoch.to_be_bytes(), &string(&member.id)].concat();
-    frame(HEARTBEAT, 1, 3, &body)
+    let body = [&encode_string(&member.group)[..], &member.epoch.to_be_bytes(), &encode_string(&member.id)].concat();
+    request_frame(HEARTBEAT_API_KEY, 1, 3, &body)
 }
 
-fn expect_no_error(_: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), TestError> {
+fn expect_no_error(_: &mut LoadTestMember, mut reply: ResponseReader<'_>) -> Result<(), TestError> {
     let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
     ensure(code == 0, || format!("answered {code}"))
 }
@@ -237,7 +240,7 @@ fn expect_no_error(_: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), 
 /// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
 pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let schedule = RequestSchedule::from_env();
-    let plan = super::super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
+    let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
     // Delay the first rebalance so that all members join the first generation. Their JoinGroup requests use separate
     // connections, so they do not arrive together.
     let plan = plan.with_config("group.initial.rebalance.delay.ms", "3000");
@@ -258,33 +261,38 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
         .try_for_each(|_| CONSUMER_HEARTBEAT.send_round(&mut modern, &mut connections))
         .context("joining the KIP-848 groups")?;
     let [mut smallest, mut classics, mut moderns] = [CpuCost::default(), CpuCost::default(), CpuCost::default()];
-    for _ in 0..ALTERNATIONS {
-        let per_alternation = schedule.per_alternation();
-        smallest.add(pid, per_alternation, &BASELINE_REQUEST, &mut classic, &mut connections).context("ApiVersions")?;
-        classics.add(pid, per_alternation, &CLASSIC, &mut classic, &mut connections).context("Heartbeat")?;
+    for _ in 0..MEASUREMENT_SLICES {
+        let per_alternation = schedule.per_slice();
+        smallest
+            .measure_and_add(pid, per_alternation, &BASELINE_REQUEST, &mut classic, &mut connections)
+            .context("ApiVersions")?;
+        classics
+            .measure_and_add(pid, per_alternation, &CLASSIC_HEARTBEAT, &mut classic, &mut connections)
+            .context("Heartbeat")?;
         moderns
-            .add(pid, per_alternation, &CONSUMER_HEARTBEAT, &mut modern, &mut connections)
+            .measure_and_add(pid, per_alternation, &CONSUMER_HEARTBEAT, &mut modern, &mut connections)
             .context("ConsumerGroupHeartbeat")?;
     }
     let [smallest, classics, moderns] =
         [smallest.per_request_us(), classics.per_request_us(), moderns.per_request_us()];
     let mode = match schedule {
         RequestSchedule::Rounds(rounds) => {
-            format!("{rounds} rounds in {ALTERNATIONS} alternations over {CONNECTIONS} connections")
+            format!("{rounds} rounds in {MEASUREMENT_SLICES} alternations over {CONNECTIONS} connections")
         }
         RequestSchedule::RealTime(lasts) => {
             format!(
-                "{} s each in {ALTERNATIONS} alternations, every member on its own schedule and connection",
+                "{} s each in {MEASUREMENT_SLICES} alternations, every member on its own schedule and connection",
                 lasts.as_secs()
             )
         }
     };
     context.report_measurement(&format!(
-        "CPU for {GROUPS} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us per Heartbeat, {moderns:.2} us per \
+        "CPU for {GROUP_COUNT} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us per Heartbeat, {moderns:.2} us per \
          ConsumerGroupHeartbeat, {smallest:.2} us per ApiVersions"
     ));
     // Allow a measurement error of one CPU clock tick for each slice of the measurement.
-    let grain = f64::from(ALTERNATIONS) * TICK_US / (HEARTBEATS_PER_MEMBER * GROUPS * MEMBERS_PER_GROUP) as f64;
+    let grain =
+        f64::from(MEASUREMENT_SLICES) * TICK_US / (HEARTBEATS_PER_MEMBER * GROUP_COUNT * MEMBERS_PER_GROUP) as f64;
     ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka, || {
         format!("{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions")
     })?;

@@ -1,8 +1,8 @@
 //! Runs the guide's cluster page: three nodes with the page's config files, and all its commands.
 
-use super::{CLUSTER, DISPLAY_ONLY_BLOCKS, Reader, strict_shell};
+use super::{CLUSTER_PAGE, DISPLAY_ONLY_BLOCKS, GuideRunner, strict_shell};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
-use conformance::guide::{Block, code_blocks};
+use conformance::guide::{CodeBlock, code_blocks};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::path::PathBuf;
@@ -21,11 +21,11 @@ struct Machines {
     processes: Vec<ChildProcess>,
 }
 
-pub(super) fn run_cluster_page(reader: &Reader<'_>) -> Result<(), TestError> {
+pub(super) fn run_cluster_page(reader: &GuideRunner<'_>) -> Result<(), TestError> {
     let context = reader.ctx;
     let (mut fixed, mut dynamic) = (Machines::new(context, "fixed")?, Machines::new(context, "dynamic")?);
     let mut file = String::new();
-    for block in code_blocks(CLUSTER)? {
+    for block in code_blocks(CLUSTER_PAGE)? {
         let done = match block.info_string.as_str() {
             "properties" => {
                 file.clone_from(&block.text);
@@ -57,7 +57,7 @@ fn with_other_quorum(file: &str, line: &str) -> String {
 impl Machines {
     fn new(context: &ScenarioContext<'_>, name: &str) -> Result<Machines, TestError> {
         let named = HOSTS.iter().flat_map(|host| PORTS.map(|port| format!("{host}:{port}")));
-        let addresses = named.map(|named| (named, format!("127.0.0.1:{}", context.port()))).collect();
+        let addresses = named.map(|named| (named, format!("127.0.0.1:{}", context.reserve_port()))).collect();
         let dirs: Vec<PathBuf> = HOSTS.iter().map(|host| context.path(name).join(host)).collect();
         for dir in &dirs {
             std::fs::create_dir_all(dir).context(dir.display())?;
@@ -86,37 +86,37 @@ impl Machines {
 
     /// Runs a two-line code block on each machine: the first command runs to completion, and the second keeps running
     /// in the background.
-    fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
+    fn start(&mut self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {
         let [format, serve] = expect_two_lines(block)?;
         self.format_and_start(reader, [format; 3], serve)
     }
 
     /// Formats the first machine with the block's first line and the others with its second, then starts the nodes.
-    fn start_dynamic_quorum(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
+    fn start_dynamic_quorum(&mut self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {
         let [first, others] = expect_two_lines(block)?;
         self.format_and_start(reader, [first, others, others], "thalweg server --config server.properties")
     }
 
-    fn format_and_start(&mut self, reader: &Reader<'_>, formats: [&str; 3], serve: &str) -> Result<(), TestError> {
+    fn format_and_start(&mut self, reader: &GuideRunner<'_>, formats: [&str; 3], serve: &str) -> Result<(), TestError> {
         let id = reader.run_shell("thalweg storage random-uuid")?;
         for (dir, format) in self.dirs.iter().zip(formats) {
             let format = format.replace("ID", id.trim());
-            run(reader.command(strict_shell(&format)).current_dir(dir), CLIENT_DEADLINE)?;
-            let mut command = reader.command(strict_shell(&format!("exec {serve}")));
+            run(reader.with_dir_and_env(strict_shell(&format)).current_dir(dir), CLIENT_DEADLINE)?;
+            let mut command = reader.with_dir_and_env(strict_shell(&format!("exec {serve}")));
             self.processes.push(ChildProcess::start(command.current_dir(dir), &dir.join("node.log"))?);
         }
         let is_ready = |line: &str| line.starts_with("ready ").then_some(());
         self.processes.iter().try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
     }
 
-    fn run_block(&self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
-        let mut command = reader.command(strict_shell(&self.localize_addresses(&block.text)));
+    fn run_block(&self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {
+        let mut command = reader.with_dir_and_env(strict_shell(&self.localize_addresses(&block.text)));
         command.env("THALWEG_BOOTSTRAP", self.localize_addresses("one.example:9092"));
         run(&mut command, CLIENT_DEADLINE).map(drop)
     }
 }
 
-fn expect_two_lines(block: &Block) -> Result<[&str; 2], TestError> {
+fn expect_two_lines(block: &CodeBlock) -> Result<[&str; 2], TestError> {
     let lines: Vec<&str> = block.text.lines().collect();
     <[&str; 2]>::try_from(lines).map_err(|lines| TestError::Failed(format!("two lines were expected: {lines:?}")))
 }

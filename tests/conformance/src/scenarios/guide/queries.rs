@@ -1,6 +1,6 @@
 //! Kills and restarts a SQL query that writes to a topic, as described in the guide's SQL page.
 
-use super::{Reader, strict_shell};
+use super::{GuideRunner, strict_shell};
 use conformance::error::{TestError, ensure};
 use conformance::external_tools;
 use conformance::process::{CLIENT_DEADLINE, poll_until, run, run_unchecked};
@@ -8,36 +8,36 @@ use std::process::Command;
 
 /// The command that runs the SQL query. Because it also serves Postgres clients, it prints a ready line that the test
 /// can wait for.
-const QUERY: &str = "env TMPDIR=. thalweg sql --postgres 0 -e 'CREATE TABLE sold AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop'";
+const SQL_QUERY_COMMAND: &str = "env TMPDIR=. thalweg sql --postgres 0 -e 'CREATE TABLE sold AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop'";
 const PRODUCE_SALES_COMMAND: &str = r#"seq 20 | sed 's/.*/{"shop":"Ulm"}/' | thalweg produce sales"#;
 
-pub(super) fn check_exactly_once_after_kill(reader: &Reader<'_>) -> Result<(), TestError> {
+pub(super) fn check_exactly_once_after_kill(reader: &GuideRunner<'_>) -> Result<(), TestError> {
     reader.run_shell(&format!("thalweg topic create sales -p 2 && {PRODUCE_SALES_COMMAND}"))?;
-    let query = reader.start(QUERY)?;
+    let query = reader.spawn_shell(SQL_QUERY_COMMAND)?;
     await_count(reader, 20)?;
     query.kill()?;
     reader.run_shell(PRODUCE_SALES_COMMAND)?;
-    let query = reader.start(QUERY)?;
+    let query = reader.spawn_shell(SQL_QUERY_COMMAND)?;
     await_count(reader, 40)?;
     let port = query.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready 127.0.0.1:").map(str::to_owned))?;
     check_postgres_clients(reader, &port)?;
     // A graceful shutdown commits the final results.
     let status = query.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the query exited with {status}"))?;
-    let count = count(reader)?;
+    let count = highest_sales_count(reader)?;
     ensure(count == Some(40), || format!("40 sales were counted as {count:?}"))
 }
 
 /// Checks that Postgres clients can read the query's counts.
-fn check_postgres_clients(reader: &Reader<'_>, port: &str) -> Result<(), TestError> {
-    if let Some(psql) = reader.ctx.peer("psql", external_tools::psql())? {
+fn check_postgres_clients(reader: &GuideRunner<'_>, port: &str) -> Result<(), TestError> {
+    if let Some(psql) = reader.ctx.tool_or_skip("psql", external_tools::psql_binary())? {
         let mut psql = Command::new(psql);
         psql.args(["-h", "127.0.0.1", "-p", port, "-U", "guide", "-tA", "-c", "SELECT shop, n FROM sold"]);
         let output = run(&mut psql, CLIENT_DEADLINE)?.stdout_text();
         ensure(output == "Ulm|40\n", || format!("psql returned {output:?}"))?;
     }
-    let python = external_tools::python().and_then(|python| Ok((python, external_tools::pg8000()?)));
-    if let Some((python, dir)) = reader.ctx.peer("pg8000", python)? {
+    let python = external_tools::python_with_clients().and_then(|python| Ok((python, external_tools::pg8000_dir()?)));
+    if let Some((python, dir)) = reader.ctx.tool_or_skip("pg8000", python)? {
         let mut python = Command::new(python);
         python.arg(external_tools::manifests_dir().join("python_postgres.py")).arg(port).env("PYTHONPATH", dir);
         let output = run(&mut python, CLIENT_DEADLINE)?.stdout_text();
@@ -46,14 +46,14 @@ fn check_postgres_clients(reader: &Reader<'_>, port: &str) -> Result<(), TestErr
     Ok(())
 }
 
-fn await_count(reader: &Reader<'_>, expected: u64) -> Result<u64, TestError> {
+fn await_count(reader: &GuideRunner<'_>, expected: u64) -> Result<u64, TestError> {
     let few = || format!("the query has not counted {expected} sales");
-    poll_until(CLIENT_DEADLINE, few, || Ok(count(reader)?.filter(|count| *count >= expected)))
+    poll_until(CLIENT_DEADLINE, few, || Ok(highest_sales_count(reader)?.filter(|count| *count >= expected)))
 }
 
 /// Returns the highest count in the query's topic, or `None` while it is empty.
-fn count(reader: &Reader<'_>) -> Result<Option<u64>, TestError> {
+fn highest_sales_count(reader: &GuideRunner<'_>) -> Result<Option<u64>, TestError> {
     let query = "thalweg sql -o json -e 'SELECT MAX(n) AS n FROM sold'";
-    let output = run_unchecked(&mut reader.command(strict_shell(query)), CLIENT_DEADLINE)?.stdout_text();
+    let output = run_unchecked(&mut reader.with_dir_and_env(strict_shell(query)), CLIENT_DEADLINE)?.stdout_text();
     Ok(output.trim().strip_prefix("{\"N\":").and_then(|rest| rest.strip_suffix('}')?.parse().ok()))
 }

@@ -17,24 +17,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::ErrorCode;
 
-const CODE: i16 = ErrorCode::SecurityDisabled.code();
+const SECURITY_DISABLED_CODE: i16 = ErrorCode::SecurityDisabled.code();
 const NO_AUTHORIZER_FOR_ALTER: &str = "No Authorizer is configured.";
 const NO_AUTHORIZER_FOR_DESCRIBE: &str = "No Authorizer is configured on the broker";
 /// The UNKNOWN code of the ACL enums, which a client sends for a value that it does not recognize. Kafka closes the
 /// connection when a request contains this code.
-const UNKNOWN: i8 = 0;
+const UNKNOWN_ENUM_CODE: i8 = 0;
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeAclsRequest<'_>) -> Reply {
     let r = request;
     let codes = [r.resource_type_filter, r.pattern_type_filter, r.operation, r.permission_type];
-    if codes.contains(&UNKNOWN) {
+    if codes.contains(&UNKNOWN_ENUM_CODE) {
         return close_connection(caller);
     }
     if !caller.has_authorizer() {
         return caller.reply_now(&DescribeAclsResponse {
-            error_code: CODE,
+            error_code: SECURITY_DISABLED_CODE,
             error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_DESCRIBE)),
             ..DescribeAclsResponse::default()
         });
@@ -55,7 +55,7 @@ fn matching_acls(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsReso
     for r in context.image().acls() {
         let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
-        let Some(acl) = acl.filter(|acl| filter.has(acl)) else { continue };
+        let Some(acl) = acl.filter(|acl| filter.matches(acl)) else { continue };
         resources.entry((acl.resource_type, acl.name, acl.pattern)).or_default().push(AclDescription {
             principal: Cow::Owned(acl.principal.into()),
             host: Cow::Owned(acl.host.into()),
@@ -76,14 +76,16 @@ fn matching_acls(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsReso
 
 pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: CreateAclsRequest<'_>) -> Reply {
     let mut acls = request.creations.iter();
-    if acls.any(|a| [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type].contains(&UNKNOWN)) {
+    if acls.any(|a| {
+        [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type].contains(&UNKNOWN_ENUM_CODE)
+    }) {
         return close_connection(caller);
     }
     if caller.has_authorizer() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
     let error_result = AclCreationResult {
-        error_code: CODE,
+        error_code: SECURITY_DISABLED_CODE,
         error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),
         ..AclCreationResult::default()
     };
@@ -95,16 +97,16 @@ pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: Creat
 
 pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: DeleteAclsRequest<'_>) -> Reply {
     let mut filters = request.filters.iter();
-    if filters
-        .any(|f| [f.resource_type_filter, f.pattern_type_filter, f.operation, f.permission_type].contains(&UNKNOWN))
-    {
+    if filters.any(|f| {
+        [f.resource_type_filter, f.pattern_type_filter, f.operation, f.permission_type].contains(&UNKNOWN_ENUM_CODE)
+    }) {
         return close_connection(caller);
     }
     if caller.has_authorizer() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
     let error_result = DeleteAclsFilterResult {
-        error_code: CODE,
+        error_code: SECURITY_DISABLED_CODE,
         error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),
         ..DeleteAclsFilterResult::default()
     };
@@ -115,5 +117,5 @@ pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: Delet
 }
 
 fn close_connection(caller: &Caller) -> Reply {
-    Reply::Close(format!("{} request contains an unknown element type", caller.key().name()))
+    Reply::Close(format!("{} request contains an unknown element type", caller.api_key().name()))
 }

@@ -60,7 +60,7 @@ fn start_replica_move(manager: &ReplicaManager, path: &str, topic: &str, index: 
             manager.partitions.set_preferred_dir(tp.clone(), to);
         }
     })?;
-    if manager.log_dirs[partition.dir()].is_offline() {
+    if manager.log_dirs[partition.log_dir_index()].is_offline() {
         return Err(ApiError::new(ErrorCode::KafkaStorageError, "the replica is in an offline log dir"));
     }
     if partition.is_tiered() {

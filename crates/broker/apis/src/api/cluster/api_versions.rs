@@ -9,7 +9,7 @@ use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnContext, Reply};
 use node_context::NodeContext;
 use protocol::ApiKey;
-use protocol::extension::IDENTITY;
+use protocol::extension::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -51,8 +51,8 @@ pub(crate) fn handle(
     }
     match request
         .unknown_tags
-        .get(IDENTITY)
-        .map(|requested_identity| identity(caller, &mut cx.session, requested_identity))
+        .get(IDENTITY_TAG)
+        .map(|requested_identity| apply_requested_identity(caller, &mut cx.session, requested_identity))
         .transpose()
     {
         Ok(tags) => caller
@@ -62,8 +62,12 @@ pub(crate) fn handle(
 }
 
 /// Replaces the connection's host and principal with `requested_identity`, unless that is empty. Returns the
-/// connection's resulting identity as a tagged field. See [`IDENTITY`].
-fn identity(caller: &Caller, session: &mut Session, requested_identity: &[u8]) -> Result<UnknownTags, ApiError> {
+/// connection's resulting identity as a tagged field. See [`IDENTITY_TAG`].
+fn apply_requested_identity(
+    caller: &Caller,
+    session: &mut Session,
+    requested_identity: &[u8],
+) -> Result<UnknownTags, ApiError> {
     if session.needs_authentication() {
         return Err(ApiError::new(
             ErrorCode::IllegalSaslState,
@@ -80,7 +84,7 @@ fn identity(caller: &Caller, session: &mut Session, requested_identity: &[u8]) -
         session.impersonate(Principal::new(principal.principal_type.to_owned(), principal.name.to_owned()), host);
     }
     let identity = session.identity();
-    Ok(UnknownTags::single(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))
+    Ok(UnknownTags::single(IDENTITY_TAG, format!("{} {}", identity.address, identity.principal).into_bytes()))
 }
 
 /// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported

@@ -27,7 +27,7 @@ const MAX_DECOMPRESSION_RATIO: usize = 8;
 /// requested metrics.
 const ALL_METRICS: &str = "*";
 
-pub(crate) fn subscriptions(
+pub(crate) fn handle_get_subscriptions(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,
@@ -37,7 +37,7 @@ pub(crate) fn subscriptions(
         Uuid::ZERO => random_id(broker),
         known => known,
     };
-    let subscription = subscription(&broker.context.image(), caller, software, client_instance_id);
+    let subscription = merge_matching_subscriptions(&broker.context.image(), caller, software, client_instance_id);
     broker.client_telemetry.record_subscription(
         client_instance_id,
         caller.client_id(),
@@ -61,7 +61,7 @@ fn random_id(broker: &Broker) -> Uuid {
     Uuid::random(&mut broker.context.secret_rng.lock())
 }
 
-pub(crate) fn push(
+pub(crate) fn handle_push_telemetry(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,
@@ -86,7 +86,8 @@ fn accept_push(
             "client instance ID is not set; request one with GetTelemetrySubscriptions",
         );
     }
-    let subscription = subscription(&broker.context.image(), caller, software, request.client_instance_id);
+    let subscription =
+        merge_matching_subscriptions(&broker.context.image(), caller, software, request.client_instance_id);
     if request.subscription_id != subscription.id() {
         return reject(ErrorCode::UnknownSubscriptionId, "the telemetry subscription has changed; request it again");
     }
@@ -105,8 +106,14 @@ fn accept_push(
         return reject(ErrorCode::InvalidRecord, "failed to decompress the metrics");
     }
     let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
-    let accepted =
-        broker.client_telemetry.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
+    let accepted = broker.client_telemetry.store_pushed_metrics(
+        id,
+        caller.client_id(),
+        subscription,
+        request.terminating,
+        now,
+        &metrics,
+    );
     accepted.map_err(|reason| match reason {
         PushTelemetryError::TooEarly => ApiError::new(
             ErrorCode::ThrottlingQuotaExceeded,
@@ -119,7 +126,12 @@ fn accept_push(
 }
 
 /// Merges all subscriptions that match this client into one.
-fn subscription(image: &MetadataImage, caller: &Caller, software: &ClientSoftware, instance: Uuid) -> Subscription {
+fn merge_matching_subscriptions(
+    image: &MetadataImage,
+    caller: &Caller,
+    software: &ClientSoftware,
+    instance: Uuid,
+) -> Subscription {
     let default = config::client_metrics_row("interval.ms").and_then(|row| row.default?.parse().ok());
     let default = default.unwrap_or(i32::MAX);
     let instance = instance.to_string();

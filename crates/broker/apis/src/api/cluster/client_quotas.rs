@@ -21,9 +21,9 @@ const TIMEOUT_MS: i32 = 30_000;
 
 /// The match types of a filter component.
 mod match_type {
-    pub(super) const EXACT: i8 = 0;
-    pub(super) const DEFAULT: i8 = 1;
-    pub(super) const ANY: i8 = 2;
+    pub(super) const MATCH_TYPE_EXACT: i8 = 0;
+    pub(super) const MATCH_TYPE_DEFAULT: i8 = 1;
+    pub(super) const MATCH_TYPE_ANY: i8 = 2;
 }
 
 /// The entity name to match: `Some(None)` matches the default entity, and `None` matches any.
@@ -90,11 +90,11 @@ fn parse_filters<'a>(
         let kind = EntityKind::from_name(name)
             .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedVersion, format!("Unsupported entity type {name}")))?;
         let name_filter = match (component.match_type, component.match_.as_deref()) {
-            (match_type::EXACT, Some(name)) => Some(Some(name)),
-            (match_type::DEFAULT, None) => Some(None),
-            (match_type::ANY, None) => None,
-            (match_type::EXACT, None) => return Err(invalid("An exact match needs a name.".to_owned())),
-            (match_type::DEFAULT | match_type::ANY, Some(_)) => {
+            (match_type::MATCH_TYPE_EXACT, Some(name)) => Some(Some(name)),
+            (match_type::MATCH_TYPE_DEFAULT, None) => Some(None),
+            (match_type::MATCH_TYPE_ANY, None) => None,
+            (match_type::MATCH_TYPE_EXACT, None) => return Err(invalid("An exact match needs a name.".to_owned())),
+            (match_type::MATCH_TYPE_DEFAULT | match_type::MATCH_TYPE_ANY, Some(_)) => {
                 return Err(invalid("Only an exact match takes a name.".to_owned()));
             }
             (unknown, _) => return Err(invalid(format!("Unknown match type {unknown}"))),

@@ -9,14 +9,15 @@ use protocol::messages::describe_cluster_response::{DescribeClusterBroker, Descr
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
-const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+const ENDPOINT_TYPE_BROKER: i8 = 1;
+const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
-    let endpoint_type = if caller.is_on_controller_listener() { CONTROLLERS } else { BROKERS };
+    let endpoint_type =
+        if caller.is_on_controller_listener() { ENDPOINT_TYPE_CONTROLLER } else { ENDPOINT_TYPE_BROKER };
     if request.endpoint_type != endpoint_type {
         let (code, reason) = match request.endpoint_type {
-            BROKERS | CONTROLLERS => (
+            ENDPOINT_TYPE_BROKER | ENDPOINT_TYPE_CONTROLLER => (
                 // Version 0 has no endpoint type field, so a mismatch is reported as INVALID_REQUEST.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
                 "mismatched endpoint type: ask a broker to describe brokers, and a controller to describe controllers"
@@ -30,15 +31,15 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
         return caller.reply_error(request, &ApiError::new(code, reason));
     }
     let image = context.image();
-    let brokers = if endpoint_type == BROKERS {
+    let brokers = if endpoint_type == ENDPOINT_TYPE_BROKER {
         context.endpoints(&image, caller.listener(), request.include_fenced_brokers)
     } else {
         context.controller_endpoints()
     };
     let controller_id =
-        if endpoint_type == BROKERS { context.any_alive_broker(&image) } else { context.quorum_leader() };
+        if endpoint_type == ENDPOINT_TYPE_BROKER { context.any_alive_broker(&image) } else { context.quorum_leader() };
     caller.reply_now(&DescribeClusterResponse {
-        endpoint_type: endpoint_type,
+        endpoint_type,
         cluster_id: Cow::Owned(context.cluster_id.clone()),
         controller_id: controller_id.0,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {

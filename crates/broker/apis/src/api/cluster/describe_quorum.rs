@@ -18,13 +18,13 @@ use types::{ErrorCode, Uuid};
 const DIRECTORY_IDS_MIN_VERSION: i16 = 2;
 
 /// The timeout for forwarding to the quorum leader.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles the request on the quorum leader and forwards it otherwise, because only the leader knows the other
 /// replicas' progress.
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
     if !is_for_metadata_partition(&request) {
-        return caller.reply_now(&unknown(&request));
+        return caller.reply_now(&unknown_partition_response(&request));
     }
     let status = context.quorum.status();
     if status.leader == context.node_id {
@@ -33,7 +33,8 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Descr
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
         let response =
-            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, TIMEOUT).await;
+            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, FORWARD_TIMEOUT)
+                .await;
         caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))
 }
@@ -49,8 +50,8 @@ fn describe(
         replica_id: replica.node.0,
         replica_directory_id: if has_directories { replica.directory_id } else { Uuid::ZERO },
         log_end_offset: replica.log_end_offset.0,
-        last_fetch_timestamp: replica.last_fetch.0,
-        last_caught_up_timestamp: replica.last_caught_up.0,
+        last_fetch_timestamp: replica.last_fetch_at.0,
+        last_caught_up_timestamp: replica.last_caught_up_at.0,
         ..ReplicaState::default()
     };
     let topics = request.topics.iter().map(|topic| TopicData {
@@ -96,7 +97,7 @@ fn is_for_metadata_partition(request: &DescribeQuorumRequest<'_>) -> bool {
     }
 }
 
-fn unknown(request: &DescribeQuorumRequest<'_>) -> DescribeQuorumResponse<'static> {
+fn unknown_partition_response(request: &DescribeQuorumRequest<'_>) -> DescribeQuorumResponse<'static> {
     let error_result = |partition_index| PartitionData {
         partition_index,
         error_code: ErrorCode::UnknownTopicOrPartition.code(),

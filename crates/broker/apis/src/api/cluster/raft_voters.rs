@@ -15,14 +15,18 @@ use types::ApiError;
 
 /// The timeout for forwarding a request to the quorum leader. It is longer than the timeout inside the request, so that
 /// the leader has time to report its own timeout error.
-const TIMEOUT: Duration = Duration::from_secs(35);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(crate) fn add(context: &Arc<NodeContext>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
-    change(context, caller, request.into_owned(), async |context, request| context.quorum.add_voter(request).await)
+    run_voter_change(context, caller, request.into_owned(), async |context, request| {
+        context.quorum.add_voter(request).await
+    })
 }
 
 pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
-    change(context, caller, request.into_owned(), async |context, request| context.quorum.remove_voter(request).await)
+    run_voter_change(context, caller, request.into_owned(), async |context, request| {
+        context.quorum.remove_voter(request).await
+    })
 }
 
 /// Handles UpdateRaftVoter, which a voter sends to update its own information. The request is never forwarded, because
@@ -48,7 +52,7 @@ pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: Updat
 }
 
 /// Runs a voter change on the quorum leader, locally or by forwarding.
-fn change<R>(
+fn run_voter_change<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: R,
@@ -63,7 +67,8 @@ where
         let response = if context.quorum.is_active() || caller.is_on_controller_listener() {
             decide(&context, &request).await.map(|()| R::Response::default())
         } else {
-            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, TIMEOUT).await
+            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, FORWARD_TIMEOUT)
+                .await
         };
         caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))

@@ -38,12 +38,17 @@ pub(crate) fn describe(
         [] => requested_users.extend(image.scram_credentials().map(|credential| (credential.name.to_string(), 1))),
         users => users.iter().for_each(|user| *requested_users.entry(user.name.to_string()).or_default() += 1),
     }
-    let results = requested_users.into_iter().map(|(user, times)| described(&image, user, times)).collect();
+    let results =
+        requested_users.into_iter().map(|(user, times)| describe_user_credentials(&image, user, times)).collect();
     caller
         .reply_now(&DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() })
 }
 
-fn described(image: &MetadataImage, user: String, times: usize) -> DescribeUserScramCredentialsResult<'static> {
+fn describe_user_credentials(
+    image: &MetadataImage,
+    user: String,
+    times: usize,
+) -> DescribeUserScramCredentialsResult<'static> {
     let of_user = image.scram_credentials().filter(|credential| credential.name == user);
     let credential_infos: Vec<CredentialInfo> = of_user
         .map(|credential| CredentialInfo {

@@ -122,7 +122,8 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDeleg
         requested_owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)))
             && may_see(token)
     });
-    let tokens = tokens.map(|token| described(token, key.token_hmac(&token.token_id), caller.version())).collect();
+    let tokens =
+        tokens.map(|token| to_described_token(token, key.token_hmac(&token.token_id), caller.version())).collect();
     caller.reply_now(&DescribeDelegationTokenResponse { tokens, ..DescribeDelegationTokenResponse::default() })
 }
 
@@ -132,7 +133,11 @@ fn involves_principal(token: &DelegationTokenRecord<'_>, principal: &str) -> boo
         || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
-fn described(token: &DelegationTokenRecord<'_>, secret: Vec<u8>, version: i16) -> DescribedDelegationToken<'static> {
+fn to_described_token(
+    token: &DelegationTokenRecord<'_>,
+    secret: Vec<u8>,
+    version: i16,
+) -> DescribedDelegationToken<'static> {
     let parts = |text: &str| {
         let (kind, name) = text.split_once(':').unwrap_or(("", text));
         (Cow::Owned(kind.to_owned()), Cow::Owned(name.to_owned()))

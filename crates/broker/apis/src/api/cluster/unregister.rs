@@ -10,10 +10,18 @@ use std::sync::Arc;
 /// The controller timeout. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(crate) fn broker(context: &Arc<NodeContext>, caller: &Caller, request: UnregisterBrokerRequest) -> Reply {
+pub(crate) fn handle_unregister_broker(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: UnregisterBrokerRequest,
+) -> Reply {
     crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }
 
-pub(crate) fn controller(context: &Arc<NodeContext>, caller: &Caller, request: UnregisterControllerRequest) -> Reply {
+pub(crate) fn handle_unregister_controller(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: UnregisterControllerRequest,
+) -> Reply {
     crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }

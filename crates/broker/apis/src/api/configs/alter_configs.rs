@@ -29,7 +29,13 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
             .or_else(|| check_dead_letter_topic(caller, resource.resource_type, values()).err())
             .or_else(|| {
-                connections::check(broker, resource.resource_type, &resource.resource_name, &mut values()).err()
+                connections::validate_broker_configs(
+                    broker,
+                    resource.resource_type,
+                    &resource.resource_name,
+                    &mut values(),
+                )
+                .err()
             });
         let is_allowed = error.is_none();
         denied.extend(error.map(|error| alter_configs_response::AlterConfigsResourceResponse {
@@ -112,5 +118,5 @@ fn alter_loggers(
     validate_only: bool,
 ) -> AlterConfigsResourceResponse<'static> {
     let altered = loggers::alter(broker.context.node_id, resource, validate_only);
-    resource_response(resource, altered.map(|changed| change_logging::log(caller, &changed)).err())
+    resource_response(resource, altered.map(|changed| change_logging::log_changes(caller, &changed)).err())
 }

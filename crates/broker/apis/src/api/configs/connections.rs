@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use types::{ApiError, ErrorCode};
 
-const CORDONED: &str = "cordoned.log.dirs";
+const CORDONED_LOG_DIRS_CONFIG: &str = "cordoned.log.dirs";
 /// The wildcard for all log directories.
 const ALL_LOG_DIRS: &str = "*";
 
@@ -20,7 +20,7 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
 /// Validates a resource's new values, if the resource is this broker.
-pub(super) fn check(
+pub(super) fn validate_broker_configs(
     broker: &Broker,
     kind: i8,
     name: &str,
@@ -72,8 +72,8 @@ fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), ApiErr
     let is_log_dir =
         |dir: &&str| *dir == ALL_LOG_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));
     match list_items(value).find(|dir| !is_log_dir(dir)) {
-        Some(dir) if name == CORDONED => {
-            let reason = format!("{CORDONED} contains {dir}, which is not in this broker's log.dirs");
+        Some(dir) if name == CORDONED_LOG_DIRS_CONFIG => {
+            let reason = format!("{CORDONED_LOG_DIRS_CONFIG} contains {dir}, which is not in this broker's log.dirs");
             Err(ApiError::new(ErrorCode::InvalidRequest, reason))
         }
         _ => Ok(()),
@@ -81,5 +81,8 @@ fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), ApiErr
 }
 
 fn validate_security_configs(broker: &Broker, values: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    broker.authentication.check(values).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
+    broker
+        .authentication
+        .validate_config_changes(values)
+        .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
 }

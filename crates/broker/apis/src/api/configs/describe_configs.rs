@@ -29,7 +29,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
             resource_name: Cow::Borrowed(&resource.resource_name),
             ..DescribeConfigsResult::default()
         };
-        match configs(context, caller, request, resource) {
+        match describe_resource_configs(context, caller, request, resource) {
             Ok(configs) => DescribeConfigsResult { configs, ..blank },
             Err(error) => {
                 DescribeConfigsResult { error_code: error.code.code(), error_message: Some(error.message), ..blank }
@@ -39,7 +39,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
     caller.reply_now(&DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() })
 }
 
-fn configs(
+fn describe_resource_configs(
     context: &NodeContext,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
@@ -49,7 +49,7 @@ fn configs(
     if resource.resource_type == resource::BROKER_LOGGER {
         return loggers::describe(context.node_id, &resource.resource_name, |logger| is_requested(resource, logger));
     }
-    let entries = entries(context, resource)?.into_iter().filter(|entry| is_requested(resource, &entry.name));
+    let entries = config_entries(context, resource)?.into_iter().filter(|entry| is_requested(resource, &entry.name));
     Ok(entries.map(|entry| describe(request, entry)).collect())
 }
 
@@ -61,7 +61,7 @@ fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
     }
 }
 
-fn entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, ApiError> {
+fn config_entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, ApiError> {
     let image = context.image();
     let name = &*resource.resource_name;
     match resource.resource_type {
@@ -102,14 +102,14 @@ fn describe(request: &DescribeConfigsRequest<'_>, entry: ConfigEntry) -> Describ
         read_only: entry.read_only,
         config_source: entry.source as i8,
         is_sensitive: entry.is_sensitive,
-        synonyms: synonyms.into_iter().map(synonym).collect(),
+        synonyms: synonyms.into_iter().map(to_response_synonym).collect(),
         config_type: entry.config_type as i8,
         documentation: documentation.map(Cow::Borrowed),
         ..DescribeConfigsResourceResult::default()
     }
 }
 
-fn synonym(synonym: Synonym) -> DescribeConfigsSynonym<'static> {
+fn to_response_synonym(synonym: Synonym) -> DescribeConfigsSynonym<'static> {
     let source: ConfigSource = synonym.source;
     DescribeConfigsSynonym {
         name: synonym.name,

@@ -47,7 +47,7 @@ pub(crate) fn alter(
     }
     change_log_levels(|in_force| {
         let mut levels = in_force.clone();
-        resource.configs.iter().try_for_each(|config| change(&mut levels, config))?;
+        resource.configs.iter().try_for_each(|config| apply_level_change(&mut levels, config))?;
         if validate_only {
             return Ok(Vec::new());
         }
@@ -58,7 +58,7 @@ pub(crate) fn alter(
     })
 }
 
-fn change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> Result<(), ApiError> {
+fn apply_level_change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> Result<(), ApiError> {
     let invalid_request = |reason: String| ApiError::new(ErrorCode::InvalidRequest, reason);
     let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
     let logger = &*config.name;

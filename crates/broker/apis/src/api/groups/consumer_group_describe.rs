@@ -5,7 +5,7 @@ use super::describe::{DescribeParams, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) fn handle(
     if let Err(error) = consumer_protocol(coordinators) {
         return caller.reply_error(request, &error);
     }
-    let with_history = request.unknown_tags.get(REBALANCE_HISTORY).is_some();
+    let with_history = request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some();
     describe(
         coordinators,
         caller,
@@ -29,12 +29,12 @@ pub(crate) fn handle(
         },
         |groups, cx, ids, effects| groups.describe_consumer_groups(cx, ids, with_history, effects),
         |reply| if let group_coordinator::Reply::ConsumerDescribe(described) = reply { Some(described) } else { None },
-        topics,
+        referenced_topic_names,
         |groups| ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() },
     )
 }
 
-fn topics<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
+fn referenced_topic_names<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
     let members = || group.members.iter();
     let assigned = members().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let assigned = assigned.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &*topic.topic_name);

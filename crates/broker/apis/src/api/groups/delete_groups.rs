@@ -19,7 +19,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split_by_authorization(caller, Operation::Delete, ids.into_iter());
     let mut results: Vec<DeletableGroupResult<'static>> =
-        denied.into_iter().map(|(id, code)| failed(id, code)).collect();
+        denied.into_iter().map(|(id, code)| error_result(id, code)).collect();
     let allowed: Vec<String> = allowed.into_iter().map(str::to_owned).collect();
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
@@ -31,7 +31,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
             allowed.iter().map(String::as_str),
             |groups, cx, ids, effects| groups.delete(cx, ids, effects),
             |reply| if let group_coordinator::Reply::Delete(deleted) = reply { Some(deleted) } else { None },
-            failed,
+            error_result,
         );
         results.extend(deleted.await);
         caller.encode_delayed(&DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() })
@@ -60,13 +60,13 @@ async fn delete_share_state(
         let outcomes = delete_group_state(broker, &id.as_str().into(), &partitions).await;
         if let Some(error) = outcomes.into_iter().find_map(|(_, outcome)| outcome.err()) {
             ids.retain(|other| *other != id);
-            errors.push(failed(&id, error.code));
+            errors.push(error_result(&id, error.code));
         }
     }
     (errors, ids)
 }
 
-fn failed(id: &str, code: ErrorCode) -> DeletableGroupResult<'static> {
+fn error_result(id: &str, code: ErrorCode) -> DeletableGroupResult<'static> {
     DeletableGroupResult {
         group_id: Cow::Owned(id.to_owned()),
         error_code: code.code(),

@@ -20,7 +20,7 @@ const UNAUTHORIZED_TOPICS_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 /// A generated `DescribedGroup` message type.
-pub(crate) trait Described: Sized + 'static {
+pub(crate) trait DescribedGroupEntry: Sized + 'static {
     /// Returns an error entry for a group.
     fn failed(id: &str, code: ErrorCode) -> Self;
     /// Returns an error entry that reveals nothing about the group's topics.
@@ -34,7 +34,7 @@ pub(crate) trait Described: Sized + 'static {
 
 macro_rules! described {
     ($($module:ident),*) => {$(
-        impl Described for m::$module::DescribedGroup<'static> {
+        impl DescribedGroupEntry for m::$module::DescribedGroup<'static> {
             fn failed(id: &str, code: ErrorCode) -> Self {
                 Self { group_id: Cow::Owned(id.to_owned()), error_code: code.code(), ..Self::default() }
             }
@@ -48,8 +48,8 @@ macro_rules! described {
                 (self.error_code == ErrorCode::None.code()).then_some(&*self.group_id)
             }
 
-            fn set_operations(&mut self, operations: i32) {
-                self.authorized_operations = operations;
+            fn set_operations(&mut self, authorized_operations: i32) {
+                self.authorized_operations = authorized_operations;
             }
 
             fn tags(&mut self) -> &mut UnknownTags {
@@ -72,7 +72,7 @@ pub(crate) struct DescribeParams<'a> {
 /// Describes the requested groups. `parts` extracts the group descriptions from a shard's reply, and `topics` returns
 /// the topic names in one description.
 /// As in Kafka, if the caller may not describe one of a group's topics, the group's entire description is withheld.
-pub(crate) fn describe<G: Described, R: Response + 'static>(
+pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     params: &DescribeParams<'_>,
@@ -94,7 +94,8 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
             if topics(&group).into_iter().all(may_know) { group } else { group.redacted() }
         }));
         for group in groups.iter_mut().filter(|_| with_operations) {
-            if let Some(operations) = group.found_group_id().map(|id| caller.operations(Resource::group(id))) {
+            if let Some(operations) = group.found_group_id().map(|id| caller.authorized_operations(Resource::group(id)))
+            {
                 group.set_operations(operations);
             }
         }
@@ -102,7 +103,7 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
             for group in &mut groups {
                 let Some(id) = group.found_group_id().map(str::to_owned) else { continue };
                 if let Some(report) =
-                    lag::described(&coordinators, &|topic| caller.can_describe(topic), &id, &options).await
+                    lag::encode_current_lag(&coordinators, &|topic| caller.can_describe(topic), &id, &options).await
                 {
                     group.tags().push(GROUP_LAG, report);
                 }

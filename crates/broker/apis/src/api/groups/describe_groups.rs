@@ -5,7 +5,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::{Coordinators, lag};
 use network::Reply;
-use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY};
+use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY_TAG};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use std::borrow::Cow;
@@ -13,19 +13,20 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
-    let with_history = request.unknown_tags.get(REBALANCE_HISTORY).is_some();
+    let with_history = request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some();
     let with_operations = request.include_authorized_operations;
     // The empty string is a valid group ID here: offsets can be committed for it.
     let (allowed, denied) =
         split_by_authorization(caller, Operation::Describe, request.groups.iter().map(AsRef::as_ref));
-    let mut groups: Vec<DescribedGroup<'static>> = denied.into_iter().map(|(id, code)| failed(id, code)).collect();
+    let mut groups: Vec<DescribedGroup<'static>> =
+        denied.into_iter().map(|(id, code)| error_result(id, code)).collect();
     let described = run_on_shards(
         coordinators,
         caller,
         allowed.into_iter(),
         |groups, cx, ids, effects| groups.describe(cx, ids, with_history, effects),
         |reply| if let group_coordinator::Reply::Describe(described) = reply { Some(described) } else { None },
-        failed,
+        error_result,
     );
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     let lag = request.unknown_tags.get(GROUP_LAG).map(<[u8]>::to_vec);
@@ -33,7 +34,9 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         groups.extend(described.await);
         if with_operations {
             let found = groups.iter_mut().filter(|group| group.error_code == 0);
-            found.for_each(|group| group.authorized_operations = caller.operations(Resource::group(&group.group_id)));
+            found.for_each(|group| {
+                group.authorized_operations = caller.authorized_operations(Resource::group(&group.group_id))
+            });
         }
         // In older response versions, a group that does not exist or is not a classic group is reported with the state
         // Dead instead of an error.
@@ -41,7 +44,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };
             if let Some(report) =
-                lag::described(&coordinators, &|topic| caller.can_describe(topic), &group.group_id, options).await
+                lag::encode_current_lag(&coordinators, &|topic| caller.can_describe(topic), &group.group_id, options)
+                    .await
             {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
@@ -50,6 +54,6 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-fn failed(id: &str, code: ErrorCode) -> DescribedGroup<'static> {
+fn error_result(id: &str, code: ErrorCode) -> DescribedGroup<'static> {
     DescribedGroup { group_id: Cow::Owned(id.to_owned()), error_code: code.code(), ..DescribedGroup::default() }
 }

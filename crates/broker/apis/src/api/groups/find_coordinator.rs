@@ -22,9 +22,9 @@ use txn_coordinator::Transactions;
 use types::{ApiError, ErrorCode};
 
 /// Key types of the request.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
-const SHARE: i8 = 2;
+const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_TRANSACTION: i8 = 1;
+const KEY_TYPE_SHARE: i8 = 2;
 /// The first version that supports share coordinators.
 const SHARE_MIN_VERSION: i16 = 6;
 /// The first version that supports multiple keys per request.
@@ -53,7 +53,7 @@ impl CoordinatorType {
     }
 
     /// Checks that the caller may look up the coordinator for a key of this type.
-    fn check(self, caller: &Caller, key: &str) -> Result<(), ApiError> {
+    fn authorize_lookup(self, caller: &Caller, key: &str) -> Result<(), ApiError> {
         match self {
             CoordinatorType::Groups => caller.check(Operation::Describe, Resource::group(key)),
             CoordinatorType::Transactions => caller.check(Operation::Describe, Resource::transactional_id(key)),
@@ -62,7 +62,7 @@ impl CoordinatorType {
     }
 
     /// Returns the prefix of the broker configs that define the internal topic.
-    fn configs(self) -> &'static str {
+    fn config_prefix(self) -> &'static str {
         match self {
             CoordinatorType::Groups => "offsets.topic",
             CoordinatorType::Transactions => "transaction.state.log",
@@ -94,9 +94,9 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         request.coordinator_keys.iter().map(ToString::to_string).collect()
     };
     let kind = match request.key_type {
-        GROUP => Ok(CoordinatorType::Groups),
-        TRANSACTION => Ok(CoordinatorType::Transactions),
-        SHARE if caller.version() >= SHARE_MIN_VERSION => Ok(CoordinatorType::Share),
+        KEY_TYPE_GROUP => Ok(CoordinatorType::Groups),
+        KEY_TYPE_TRANSACTION => Ok(CoordinatorType::Transactions),
+        KEY_TYPE_SHARE if caller.version() >= SHARE_MIN_VERSION => Ok(CoordinatorType::Share),
         _ => Err("the coordinator key type is not supported by this request version"),
     };
     let kind = match kind {
@@ -107,8 +107,8 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         }
     };
     let listener = caller.listener().to_owned();
-    let check = |key: String| match kind.check(caller, &key) {
-        Ok(()) if kind == CoordinatorType::Share && share_coordinator::Key::parse(&key).is_none() => {
+    let check = |key: String| match kind.authorize_lookup(caller, &key) {
+        Ok(()) if kind == CoordinatorType::Share && share_coordinator::SharePartitionKey::parse(&key).is_none() => {
             let reason = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
             Err((key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))))
         }
@@ -121,7 +121,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         Err(rejected) => denied.push(rejected),
     });
     if allowed.is_empty() || broker.context.image().topics().by_name(kind.topic()).is_some() {
-        denied.extend(find(broker, kind, &listener, allowed, None));
+        denied.extend(find_coordinator_node(broker, kind, &listener, allowed, None));
         return caller.reply_now(&response(caller.version(), denied));
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
@@ -130,7 +130,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         if let Some(error) = &failed {
             tracing::warn!(%error, "failed to create {}; its coordinators are unavailable", kind.topic());
         }
-        denied.extend(find(&broker, kind, &listener, allowed, failed.as_ref()));
+        denied.extend(find_coordinator_node(&broker, kind, &listener, allowed, failed.as_ref()));
         caller.encode_delayed(&response(caller.version(), denied))
     }))
 }
@@ -145,7 +145,7 @@ fn missing_topic_error(kind: CoordinatorType, failed: Option<&ApiError>) -> ApiE
     ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
 }
 
-fn find(
+fn find_coordinator_node(
     broker: &Broker,
     kind: CoordinatorType,
     listener: &str,
@@ -189,8 +189,8 @@ pub(crate) async fn ensure_internal_topic(
 /// Creates the internal topic with the configured partition count and replication factor, and the same topic configs as
 /// Kafka.
 async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Caller) -> Result<(), ApiError> {
-    let replicas = format!("{}.replication.factor", kind.configs());
-    let number = |name: &str| broker.context.config.get_i64(&format!("{}.{name}", kind.configs()));
+    let replicas = format!("{}.replication.factor", kind.config_prefix());
+    let number = |name: &str| broker.context.config.get_i64(&format!("{}.{name}", kind.config_prefix()));
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
     // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
     configs.push(("cleanup.policy", if kind == CoordinatorType::Share { "delete" } else { "compact" }.to_owned()));

@@ -19,7 +19,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     let filter = Filter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
     let replies: Vec<_> = coordinators
         .groups
-        .indexes()
+        .shard_indexes()
         .into_iter()
         .map(|index| {
             coordinators.groups.submit(index, |groups, now, ticket, effects| {
@@ -47,7 +47,9 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             response.groups.retain(|group| caller.is_authorized(Operation::Describe, Resource::group(&group.group_id)));
         }
         for group in response.groups.iter_mut().filter(|_| with_lag) {
-            if let Some(report) = lag::listed(&coordinators, &|topic| caller.can_describe(topic), &group.group_id) {
+            if let Some(report) =
+                lag::encode_latest_sample(&coordinators, &|topic| caller.can_describe(topic), &group.group_id)
+            {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

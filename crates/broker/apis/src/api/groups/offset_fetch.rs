@@ -162,10 +162,10 @@ fn group_response(
     let mut response = match outcome {
         Ok(group_coordinator::Reply::OffsetFetch(response)) if response.error_code == 0 => response,
         Ok(group_coordinator::Reply::OffsetFetch(response)) => {
-            return failed(version, group_id, requested, response.error_code);
+            return group_error_response(version, group_id, requested, response.error_code);
         }
-        Ok(_) => return failed(version, group_id, requested, unexpected_reply_error().code.code()),
-        Err(error) => return failed(version, group_id, requested, error.code.code()),
+        Ok(_) => return group_error_response(version, group_id, requested, unexpected_reply_error().code.code()),
+        Err(error) => return group_error_response(version, group_id, requested, error.code.code()),
     };
     if version >= TOPIC_IDS_MIN_VERSION {
         // Fill in the topic IDs that are missing because the topics were not requested by ID. Topics that have been
@@ -181,7 +181,7 @@ fn group_response(
     response
 }
 
-fn failed(
+fn group_error_response(
     version: i16,
     group_id: String,
     mut requested: Vec<OffsetFetchResponseTopics<'static>>,

@@ -6,7 +6,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use group_coordinator::streams::DescribeOptions;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) fn handle(
     }
     let options = DescribeOptions {
         topology_description: request.include_topology_description,
-        with_history: request.unknown_tags.get(REBALANCE_HISTORY).is_some(),
+        with_history: request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some(),
     };
     describe(
         coordinators,
@@ -33,12 +33,12 @@ pub(crate) fn handle(
         },
         |groups, cx, ids, effects| groups.describe_streams(cx, ids, options, effects),
         |reply| if let group_coordinator::Reply::StreamsDescribe(described) = reply { Some(described) } else { None },
-        topics,
+        topology_topic_names,
         |groups| StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() },
     )
 }
 
-fn topics<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
+fn topology_topic_names<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
     let parts = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
     let topics = parts.flat_map(|part| {
         let internal_topics =

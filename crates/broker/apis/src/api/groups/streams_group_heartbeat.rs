@@ -114,7 +114,7 @@ async fn create_internal_topics(
     )
     .await
     {
-        Ok(response) => failed(&response),
+        Ok(response) => describe_creation_failures(&response),
         Err(error) => {
             let first = request.topics.first().map_or("", |topic| &*topic.name);
             Some(format!("{first} ({error})"))
@@ -124,7 +124,7 @@ async fn create_internal_topics(
 
 /// Describes the topics that could not be created, each with its reason. A topic that another member created first is
 /// not a failure.
-fn failed(response: &CreateTopicsResponse<'_>) -> Option<String> {
+fn describe_creation_failures(response: &CreateTopicsResponse<'_>) -> Option<String> {
     let success_codes = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
     let failed = response.topics.iter().filter(|topic| !success_codes.contains(&topic.error_code)).map(|topic| {
         let code = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
@@ -136,7 +136,7 @@ fn failed(response: &CreateTopicsResponse<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::failed;
+    use super::describe_creation_failures;
     use protocol::messages::create_topics_response::{CreatableTopicResult, CreateTopicsResponse};
     use types::ErrorCode;
 
@@ -150,8 +150,11 @@ mod tests {
         };
         let response = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
         let fine = [topic("a", ErrorCode::None, None), topic("b", ErrorCode::TopicAlreadyExists, Some("it exists"))];
-        assert_eq!(failed(&response(fine.to_vec())), None);
+        assert_eq!(describe_creation_failures(&response(fine.to_vec())), None);
         let denied = topic("c", ErrorCode::TopicAuthorizationFailed, Some("no right to create"));
-        assert_eq!(failed(&response([&fine[..], &[denied]].concat())).as_deref(), Some("c (no right to create)"));
+        assert_eq!(
+            describe_creation_failures(&response([&fine[..], &[denied]].concat())).as_deref(),
+            Some("c (no right to create)")
+        );
     }
 }

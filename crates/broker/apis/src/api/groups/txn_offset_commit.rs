@@ -2,10 +2,10 @@
 
 use super::offset_commit::{filter_valid_topics, merge_by_topic, with_error_code};
 use super::{await_submitted, unexpected_reply_error};
-use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, join};
+use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::Transaction;
+use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, is_transient_error};
 use group_coordinator::Groups;
@@ -52,7 +52,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         let mut topics = unknown;
         if !commit.topics.is_empty() {
             let error_topics = |code| with_error_code(super::offset_commit::topic_responses(&commit.topics), code);
-            topics.extend(match committed(&coordinators, &caller, &id, producer, &commit).await {
+            topics.extend(match verify_and_commit_offsets(&coordinators, &caller, &id, producer, &commit).await {
                 Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
                 Ok(_) => error_topics(unexpected_reply_error().code),
                 Err(error) => error_topics(error_for_version(error.code, caller.version())),
@@ -62,11 +62,11 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-async fn committed(
+async fn verify_and_commit_offsets(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     id: &str,
-    producer: Transaction,
+    producer: ProducerIdAndEpoch,
     commit: &OffsetCommitRequest<'_>,
 ) -> Result<group_coordinator::Reply, ApiError> {
     let index = GroupCoordinator::partition_for(&coordinators.context.image(), &commit.group_id)?;
@@ -80,7 +80,7 @@ async fn committed(
     if new.is_some() {
         let partitions = vec![(Groups::TOPIC.into(), index)];
         let joining = TxnPartitionsToAdd { id, producer, partitions, should_add };
-        let code = join(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
+        let code = add_or_verify_partitions(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(ApiError::new(
                 code,

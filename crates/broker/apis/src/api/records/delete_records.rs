@@ -42,7 +42,7 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
         if !pending.is_empty() {
             let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
             let deleted = await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
-            change_logging::log(&caller, &change_logging::limit_messages(deleted.into_iter()));
+            change_logging::log_changes(&caller, &change_logging::limit_messages(deleted.into_iter()));
         }
         caller.encode_delayed(&response)
     }))
@@ -152,7 +152,7 @@ async fn await_start_offsets(
 /// meantime, waits for that directory.
 async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletion]) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; pending.len()];
-    let mut open: Vec<(usize, usize)> = pending.iter().map(|one| one.partition.dir()).enumerate().collect();
+    let mut open: Vec<(usize, usize)> = pending.iter().map(|one| one.partition.log_dir_index()).enumerate().collect();
     while !open.is_empty() {
         let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
         let flushed: Vec<_> =
@@ -166,7 +166,7 @@ async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletio
         for (at, dir) in &open {
             codes[*at] = if is_flushed[dir] { ErrorCode::None } else { ErrorCode::KafkaStorageError };
         }
-        let now_in = |(at, dir): (usize, usize)| (at, pending[at].partition.dir(), dir);
+        let now_in = |(at, dir): (usize, usize)| (at, pending[at].partition.log_dir_index(), dir);
         open = open
             .into_iter()
             .map(now_in)
@@ -215,7 +215,7 @@ fn request_start_offset(
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
         }
     };
-    commits.check(&partition)?;
+    commits.check_committed(&partition)?;
     let start = partition.delete_records(before)?;
     Ok((partition, start))
 }

@@ -7,7 +7,7 @@ use crate::Broker;
 use crate::request::awaited_commits::COMMIT_WAIT_MS_MAX;
 use crate::request::caller::Caller;
 use network::{Reply, TimerPool};
-use partition::partition::{Event, Partition, ReadOutcome, ReadRequest, Signal};
+use partition::partition::{Partition, PartitionEvent, ReadOutcome, ReadRequest, Signal};
 use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::ReplicationRole;
 use replication::SessionTopic;
@@ -20,21 +20,21 @@ mod response;
 mod tiered;
 
 pub use followers::DelayedFollowerFetches;
-use plan::{ClientLocation, Plan, Target};
+use plan::{ClientLocation, FetchPlan, FetchTarget};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_item_count(named) {
         return Reply::Close(reason.into());
     }
-    let mut plan = match Plan::from_request(broker, caller, request) {
+    let mut plan = match FetchPlan::from_request(broker, caller, request) {
         Ok(plan) => plan,
         Err(code) => {
             return caller
                 .reply_error(request, &ApiError::new(code, "the client's fetch session does not match the broker's"));
         }
     };
-    let is_nudge = plan.is_replica && plan.kind.session().is_none() && plan.targets.is_empty();
+    let is_nudge = plan.is_replica && plan.kind.session_id().is_none() && plan.targets.is_empty();
     if let Some(follower) = plan.follower.filter(|_| is_nudge) {
         followers::complete_delayed(broker, follower.node);
     }
@@ -50,7 +50,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let signal = Arc::new(Signal::default());
     // Register the delayed fetch now, before the future is first polled. The follower's very next request may be an
     // empty Fetch that asks to complete this fetch early (a "nudge", see `followers`).
-    let listed = followers::list(&broker, &plan, &signal);
+    let listed = followers::register_delayed_fetch(&broker, &plan, &signal);
     Reply::Deferred(Box::pin(async move {
         let _listed = listed;
         let attempt = match attempt.is_tiered {
@@ -77,7 +77,7 @@ pub(crate) struct FetchAttempt {
 }
 
 impl FetchAttempt {
-    fn run(broker: &Broker, plan: &Plan) -> FetchAttempt {
+    fn run(broker: &Broker, plan: &FetchPlan) -> FetchAttempt {
         let outcomes = Vec::with_capacity(plan.targets.len());
         let mut attempt =
             FetchAttempt { outcomes, bytes: 0, must_respond_now: false, has_unsynced_records: false, is_tiered: false };
@@ -103,11 +103,11 @@ impl FetchAttempt {
         attempt
     }
 
-    fn can_complete(&self, plan: &Plan) -> bool {
+    fn can_complete(&self, plan: &FetchPlan) -> bool {
         // If every requested topic is unknown, respond immediately only the first time that the session requests these
         // partitions. Kafka responds immediately every time, which makes a Java consumer retry hundreds of times per
         // second.
-        let is_unknown = !plan.has_same_partitions && plan.targets.iter().all(Target::is_unknown);
+        let is_unknown = !plan.has_same_partitions && plan.targets.iter().all(FetchTarget::is_unknown);
         let all_rest = plan.targets.is_empty() && plan.is_replica;
         let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
         self.must_respond_now || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
@@ -123,8 +123,8 @@ impl FetchAttempt {
 
 fn read_partition(
     broker: &Broker,
-    plan: &Plan,
-    target: &Target,
+    plan: &FetchPlan,
+    target: &FetchTarget,
     left: usize,
     nothing_yet: bool,
 ) -> Result<ReadOutcome, ApiError> {
@@ -132,7 +132,13 @@ fn read_partition(
     let now = broker.context.clock.monotonic();
     let throttle = &broker.replicas.throttle;
     let waits = plan.follower.and_then(|follower| {
-        throttle.wait(ReplicationRole::Leader, &broker.context.quorum.borrow_image(), &partition.tp, follower.node, now)
+        throttle.required_delay(
+            ReplicationRole::Leader,
+            &broker.context.quorum.borrow_image(),
+            &partition.tp,
+            follower.node,
+            now,
+        )
     });
     let is_held_back = waits.is_some_and(|wait| !wait.is_zero());
     let read = partition.read(&ReadRequest {
@@ -147,7 +153,7 @@ fn read_partition(
         leader_only: plan.leader_only,
     })?;
     if waits.is_some() {
-        throttle.count(ReplicationRole::Leader, now, read.len());
+        throttle.record_bytes(ReplicationRole::Leader, now, read.len());
     }
     if let Some(location) = &plan.client_location
         && let Some(nearer) = preferred_read_replica(broker, partition, location, target.offset)
@@ -178,7 +184,7 @@ fn preferred_read_replica(
     offset: Offset,
 ) -> Option<NodeId> {
     let image = broker.context.quorum.borrow_image();
-    let is_in_rack = |node: &NodeId| image.broker(*node).is_some_and(|other| location.has(other));
+    let is_in_rack = |node: &NodeId| image.broker(*node).is_some_and(|other| location.is_served_by(other));
     if is_in_rack(&broker.context.node_id) {
         return None;
     }
@@ -188,14 +194,14 @@ fn preferred_read_replica(
 async fn wait_for_bytes(
     broker: &Broker,
     timers: &TimerPool,
-    plan: &mut Plan,
+    plan: &mut FetchPlan,
     signal: &Arc<Signal>,
     deadline: Monotonic,
 ) -> FetchAttempt {
     let sync_deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
     let watch = WatchGuard { plan, signal };
     let is_follower = watch.plan.follower.is_some();
-    let event = if is_follower { Event::Appended } else { Event::RecordsVisible };
+    let event = if is_follower { PartitionEvent::Appended } else { PartitionEvent::RecordsVisible };
     loop {
         watch.plan.add_active_partitions(broker);
         // Register for notifications before reading. An append that happens in between is then either seen by the read
@@ -207,7 +213,7 @@ async fn wait_for_bytes(
             return attempt;
         }
         let until = if attempt.waits_for_sync() { deadline.max(sync_deadline) } else { deadline };
-        if !broker.replica_manager.wait(timers, signal, until).await {
+        if !broker.replica_manager.wait_for_signal(timers, signal, until).await {
             return FetchAttempt::run(broker, watch.plan);
         }
     }
@@ -215,7 +221,7 @@ async fn wait_for_bytes(
 
 /// A guard that unregisters the signal from the partitions however the wait ends, including when the connection closes.
 struct WatchGuard<'w> {
-    plan: &'w mut Plan,
+    plan: &'w mut FetchPlan,
     signal: &'w Arc<Signal>,
 }
 

@@ -31,7 +31,7 @@ mod special_timestamp {
     pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 }
 
-const CONSUMER: i32 = -1;
+const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
@@ -69,7 +69,7 @@ fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsRespons
 /// before it is committed.
 fn awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
-    if request.replica_id != CONSUMER {
+    if request.replica_id != CONSUMER_REPLICA_ID {
         return commits;
     }
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
@@ -174,8 +174,8 @@ async fn find_remote_offset(
 impl<'a> OffsetLookup<'a> {
     fn new(request: &'a ListOffsetsRequest<'_>, awaited_commits: &'a AwaitedCommits) -> OffsetLookup<'a> {
         let isolation = match (request.replica_id, request.isolation_level) {
-            (CONSUMER, READ_COMMITTED) => Isolation::ReadCommitted,
-            (CONSUMER, _) => Isolation::ReadUncommitted,
+            (CONSUMER_REPLICA_ID, READ_COMMITTED) => Isolation::ReadCommitted,
+            (CONSUMER_REPLICA_ID, _) => Isolation::ReadUncommitted,
             _ => Isolation::LogEnd,
         };
         OffsetLookup {
@@ -232,7 +232,7 @@ impl<'a> OffsetLookup<'a> {
         }
         caller.check(Operation::Describe, Resource::topic(topic))?;
         let partition = broker.replica_manager.partition_by_name(topic, requested.partition_index)?;
-        self.awaited_commits.check(&partition)?;
+        self.awaited_commits.check_committed(&partition)?;
         let epoch = LeaderEpoch(requested.current_leader_epoch);
         if let Some(found) = self.remote_result.clone()? {
             return partition.check_epoch(epoch).map(|()| Some(found));

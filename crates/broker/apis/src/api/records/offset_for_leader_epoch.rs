@@ -19,7 +19,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Offset
         true => Ok(()),
         false => caller.check(Operation::Describe, Resource::topic(topic)),
     };
-    let find = |topic: &str, requested| check(topic).and_then(|()| find(manager, topic, requested));
+    let find = |topic: &str, requested| check(topic).and_then(|()| find_epoch_end_offset(manager, topic, requested));
     let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
         topic: Cow::Borrowed(&topic.topic),
         partitions: topic
@@ -35,7 +35,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Offset
     })
 }
 
-fn find(
+fn find_epoch_end_offset(
     manager: &ReplicaManager,
     topic: &str,
     requested: &OffsetForLeaderPartition,

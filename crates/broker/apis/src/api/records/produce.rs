@@ -1,6 +1,6 @@
 //! Produce (KIP-98, KIP-467, KIP-516).
 //!
-//! Each batch of a request goes through these steps once, carried by a [`Target`]:
+//! Each batch of a request goes through these steps once, carried by a [`ProduceTarget`]:
 //!
 //! 1. Authorize its topic and find its partition.
 //! 2. If it starts a transaction in that partition, verify that with the coordinator (`transactions`).
@@ -15,7 +15,7 @@ mod transactions;
 use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::Transaction;
+use coordinator_core::ProducerIdAndEpoch;
 use network::{Reply, TimerPool};
 use node_context::NodeContext;
 use partition::ReplicaManager;
@@ -48,7 +48,7 @@ const MAGIC_OFFSET: usize = 16;
 const ATTRIBUTES_LOW_BYTE_OFFSET: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
-const TRANSACTIONAL: u8 = 0x10;
+const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
 
 /// A batch that has not been acknowledged yet.
 struct PendingAck {
@@ -64,24 +64,24 @@ struct PendingAck {
 
 /// The partition that one batch is appended to, and the results of the transaction and schema checks that run before
 /// the append.
-struct Target {
+struct ProduceTarget {
     partition: Arc<Partition>,
     /// Set if the batch is the first of its transaction in this partition.
     new_transaction: Option<TxnVerificationGuard>,
     /// The batch's transaction, if the coordinator has not yet confirmed that the transaction includes this partition.
-    unverified_txn: Option<Transaction>,
+    unverified_txn: Option<ProducerIdAndEpoch>,
     /// Set if a record names a schema that is not registered for the topic.
     schema_error: Option<Box<record::BatchRejection>>,
 }
 
 /// A batch's target, or the reason why the batch cannot be appended. A slice of these results has one entry per batch,
 /// in request order.
-type ProduceTargetResult = Result<Target, ProduceError>;
+type ProduceTargetResult = Result<ProduceTarget, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
     if !manager.partitions.may_validate_schemas()
-        && batches(request).all(|data| batch_attributes(data) & TRANSACTIONAL == 0)
+        && batches(request).all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
     {
         return append_all(manager, caller, request, &mut resolve_targets(manager, caller, request));
     }
@@ -90,7 +90,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
     }
     let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
-    schemas::check(broker, caller, request, &mut targets);
+    schemas::validate_schemas(broker, caller, request, &mut targets);
     if targets.iter().flatten().all(|target| target.unverified_txn.is_none() && target.schema_error.is_none()) {
         return append_all(manager, caller, request, &mut targets.into_iter());
     }
@@ -117,7 +117,7 @@ fn resolve_targets<'r>(
         topic.partition_data.iter().map(move |data| {
             allowed.clone()?;
             let partition = find_partition(manager, caller, topic, data.index)?;
-            Ok(Target { partition, new_transaction: None, unverified_txn: None, schema_error: None })
+            Ok(ProduceTarget { partition, new_transaction: None, unverified_txn: None, schema_error: None })
         })
     })
 }
@@ -164,7 +164,7 @@ fn append_all(
         response.responses.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
     }
     if failed.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
-        response.node_endpoints = leaders(&manager.context, caller, &response);
+        response.node_endpoints = leader_endpoints(&manager.context, caller, &response);
     }
     match unwritten {
         Some(partition) => respond_when_written(caller, response, partition),
@@ -193,7 +193,11 @@ fn set_error(result: &mut PartitionProduceResponse<'_>, error: ApiError) {
 }
 
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
-fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
+fn leader_endpoints(
+    context: &NodeContext,
+    caller: &Caller,
+    response: &ProduceResponse<'_>,
+) -> Vec<NodeEndpoint<'static>> {
     let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let named = results
         .map(|partition_response| partition_response.current_leader.leader_id)
@@ -234,7 +238,7 @@ fn respond(
     let (manager, caller) = (Arc::clone(manager), caller.clone());
     let mut response = response.into_owned();
     let (signal, mut rejected) = (Arc::new(Signal::default()), Vec::new());
-    let open = join(pending, &signal, &mut rejected);
+    let open = request_group_commit(pending, &signal, &mut rejected);
     Reply::Deferred(Box::pin(async move {
         if open.iter().any(|ack| ack.has_earlier_uncommitted) {
             until_polled_again(&caller).await;
@@ -252,8 +256,12 @@ fn respond(
 /// Requests a single group commit for the batches in `pending` that are not committed yet, and returns those batches.
 /// `signal` fires when all of them should be checked again. A batch that can no longer be committed is added to
 /// `failed` with its error.
-fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, failed: &mut Vec<(PendingAck, ApiError)>) -> Vec<PendingAck> {
-    signal.wake_after(pending.len());
+fn request_group_commit(
+    pending: Vec<PendingAck>,
+    signal: &Arc<Signal>,
+    failed: &mut Vec<(PendingAck, ApiError)>,
+) -> Vec<PendingAck> {
+    signal.wake_after_notifications(pending.len());
     let mut group = CommitGroup::default();
     let still_open = |ack: PendingAck| {
         match ack.partition.wait_committed(ack.awaited_records, signal, &mut group) {
@@ -296,14 +304,14 @@ async fn wait_for_acks(
     failed: &mut Vec<(PendingAck, ApiError)>,
 ) {
     while !open.is_empty() {
-        if !manager.wait(timers, signal, deadline).await {
+        if !manager.wait_for_signal(timers, signal, deadline).await {
             failed.extend(open.into_iter().filter_map(|ack| timeout_error(ack, signal)));
             return;
         }
         if !signal.take_needs_recheck() {
             return;
         }
-        open = join(open, signal, failed);
+        open = request_group_commit(open, signal, failed);
     }
 }
 
@@ -403,10 +411,10 @@ fn append(
     caller: &Caller,
     request: &ProduceRequest<'_>,
     data: &PartitionProduceData<'_>,
-    target: Target,
+    target: ProduceTarget,
     decompressed_left: &mut usize,
 ) -> Result<AppendedBatch, ProduceError> {
-    let Target { partition, new_transaction: new, unverified_txn, schema_error } = target;
+    let ProduceTarget { partition, new_transaction: new, unverified_txn, schema_error } = target;
     debug_assert!(unverified_txn.is_none(), "transactions should be verified before the append");
     if let Some(rejection) = schema_error {
         return Err((*rejection).into());
@@ -451,7 +459,9 @@ fn append(
             Ok(AppendedBatch { partition, written })
         }
         Err(error) => Err(ProduceError {
-            leader: is_leader_change(&error).then(|| partition.leader()).map(|(leader, epoch)| (leader.0, epoch.0)),
+            leader: is_leader_change(&error)
+                .then(|| partition.leader_and_epoch())
+                .map(|(leader, epoch)| (leader.0, epoch.0)),
             log_start_offset: match error.code {
                 ErrorCode::RecordListTooLarge => Offset::NONE,
                 _ => partition.log_start_offset(),

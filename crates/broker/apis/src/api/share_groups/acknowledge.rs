@@ -1,7 +1,7 @@
 //! ShareAcknowledge: a member acknowledges records that it has acquired.
 
 use super::acknowledgements::{AcknowledgeResults, AcknowledgingMember};
-use super::member;
+use super::validate_group_member;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
@@ -25,9 +25,10 @@ pub(crate) fn handle(
     if let Err(reason) = crate::api::check_item_count(named) {
         return Reply::Close(reason.into());
     }
-    let counted = member(&coordinators.context, caller, request.group_id.as_deref(), request.member_id.as_deref());
+    let counted =
+        validate_group_member(&coordinators.context, caller, request.group_id.as_deref(), request.member_id.as_deref());
     let counted = counted.and_then(|(group, member)| {
-        coordinators.share_partitions.sessions().count(group, member, request.share_session_epoch)?;
+        coordinators.share_partitions.sessions().advance_epoch(group, member, request.share_session_epoch)?;
         Ok((Arc::from(group), Arc::from(member)))
     });
     let (group, member): (Arc<str>, Arc<str>) = match counted {
@@ -69,7 +70,7 @@ fn response(
         let mut data = PartitionData { partition_index, ..PartitionData::default() };
         if let Err(error) = outcome {
             data.error_code = error.code.code();
-            data.error_message = message(error);
+            data.error_message = non_empty_message(error);
             if data.error_code == ErrorCode::NotLeaderOrFollower.code()
                 && let Some((leader, epoch)) = coordinators.context.partition_leader(topic_id, "", partition_index)
             {
@@ -108,6 +109,6 @@ fn response(
 }
 
 /// Returns the error's message, unless it is empty.
-pub(super) fn message(error: ApiError) -> Option<Cow<'static, str>> {
+pub(super) fn non_empty_message(error: ApiError) -> Option<Cow<'static, str>> {
     Some(error.message).filter(|message| !message.is_empty())
 }

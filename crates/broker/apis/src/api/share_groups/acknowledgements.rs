@@ -5,7 +5,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::{HostedSharePartition, persist};
 use metadata::MetadataImage;
-use share_coordinator::Key;
+use share_coordinator::SharePartitionKey;
 use share_coordinator::partition::Acknowledgement;
 use share_coordinator::sessions::TopicIdPartition;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use types::{ApiError, ErrorCode};
 
 /// The highest acknowledge type other than lock renewal.
 const ACK_TYPE_REJECT: i8 = 3;
-const RENEW: i8 = 4;
+const ACK_TYPE_RENEW: i8 = 4;
 /// The first version that supports lock renewal.
 const RENEW_MIN_VERSION: i16 = 2;
 
@@ -77,13 +77,13 @@ impl AcknowledgingMember<'_> {
     ) -> Result<Option<oneshot::Receiver<Result<(), ApiError>>>, ApiError> {
         let coordinators = self.coordinators;
         if self.image.topics().by_id(tp.0).is_some() {
-            self.check(batches)?;
+            self.validate_batches(batches)?;
         }
         check_partition(self.caller, self.image, tp)?;
         if batches.is_empty() {
             return Ok(None);
         }
-        let key = Key { group: Arc::clone(self.group), topic: tp.0, partition: tp.1 };
+        let key = SharePartitionKey { group: Arc::clone(self.group), topic: tp.0, partition: tp.1 };
         let unknown_partition = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
         let share_partition: Arc<HostedSharePartition> =
             coordinators.share_partitions.get_cached(&key).ok_or_else(unknown_partition)?;
@@ -107,8 +107,8 @@ impl AcknowledgingMember<'_> {
         }))
     }
 
-    fn check(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
-        let highest = if self.caller.version() >= RENEW_MIN_VERSION { RENEW } else { ACK_TYPE_REJECT };
+    fn validate_batches(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
+        let highest = if self.caller.version() >= RENEW_MIN_VERSION { ACK_TYPE_RENEW } else { ACK_TYPE_REJECT };
         share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
         let mut before = -1;
         let is_valid = batches.iter().all(|batch| {
@@ -117,10 +117,9 @@ impl AcknowledgingMember<'_> {
             before = batch.last;
             is_after
                 && (count == 1 || (count > 1 && batch.last - batch.first == count - 1))
-                && batch
-                    .ack_types
-                    .iter()
-                    .all(|ack_type| (0..=highest).contains(ack_type) && (*ack_type != RENEW || self.is_renewal))
+                && batch.ack_types.iter().all(|ack_type| {
+                    (0..=highest).contains(ack_type) && (*ack_type != ACK_TYPE_RENEW || self.is_renewal)
+                })
         });
         if is_valid { Ok(()) } else { Err(ApiError::new(ErrorCode::InvalidRequest, "")) }
     }

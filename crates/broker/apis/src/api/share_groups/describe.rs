@@ -5,7 +5,7 @@ use crate::api::groups::describe::{DescribeParams, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) fn handle(
     if let Err(error) = share_protocol(&coordinators.context.quorum.borrow_image()) {
         return caller.reply_error(request, &error);
     }
-    let with_history = request.unknown_tags.get(REBALANCE_HISTORY).is_some();
+    let with_history = request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some();
     describe(
         coordinators,
         caller,
@@ -29,12 +29,12 @@ pub(crate) fn handle(
         },
         |groups, cx, ids, effects| groups.describe_share_groups(cx, ids, with_history, effects),
         |reply| if let group_coordinator::Reply::ShareDescribe(described) = reply { Some(described) } else { None },
-        topics,
+        referenced_topic_names,
         |groups| ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() },
     )
 }
 
-fn topics<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
+fn referenced_topic_names<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
     let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
     assigned.map(|topic| &*topic.topic_name).collect()
 }

@@ -6,17 +6,17 @@ mod response;
 mod tiered;
 
 use super::acknowledgements::{AcknowledgeResults, AcknowledgingMember, PendingShareAcks};
-use super::{check_partition, member};
+use super::{check_partition, validate_group_member};
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
-use coordinator_runtime::share_partitions::{HostedSharePartition, Settings};
+use coordinator_runtime::share_partitions::{HostedSharePartition, ShareGroupSettings};
 use network::{ConnContext, Reply};
-use partition::partition::{Event, Signal};
+use partition::partition::{PartitionEvent, Signal};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use read::{AcquireAttempt, RecordAcquirer};
 use remote_log_runtime as tiers;
-use share_coordinator::Key;
+use share_coordinator::SharePartitionKey;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, AcquireRequest};
 use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH, TopicIdPartition};
 use std::borrow::Cow;
@@ -30,16 +30,16 @@ const RECORD_LIMIT: i8 = 1;
 const MAX_REMOTE_READS: usize = 8;
 
 /// A partition that a member reads.
-struct Target {
+struct ShareFetchTarget {
     topic_partition: TopicIdPartition,
     share_partition: Result<Arc<HostedSharePartition>, ApiError>,
 }
 
 /// A ShareFetch whose session has been opened or continued.
-struct Plan {
+struct ShareFetchPlan {
     group: Arc<str>,
-    settings: Settings,
-    targets: Vec<Target>,
+    settings: ShareGroupSettings,
+    targets: Vec<ShareFetchTarget>,
     acquire_request: AcquireRequest,
     bytes_min: usize,
     bytes_max: usize,
@@ -69,7 +69,7 @@ pub(crate) fn handle(
     };
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let fetch = wait(&broker, &caller, &plan);
+        let fetch = wait_for_records(&broker, &caller, &plan);
         let (attempt, ack_results) = tokio::join!(fetch, await_acks(settling));
         if plan.closes_session {
             broker.coordinators.share_partitions.leave(
@@ -104,7 +104,7 @@ fn delayed_error_reply(
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(request.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        broker.replica_manager.wait(caller.timers(), &Signal::default(), deadline).await;
+        broker.replica_manager.wait_for_signal(caller.timers(), &Signal::default(), deadline).await;
         caller.encode_delayed(&response)
     }))
 }
@@ -130,8 +130,9 @@ fn prepare_fetch(
     caller: &Caller,
     cx: &mut ConnContext<Session>,
     request: &ShareFetchRequest<'_>,
-) -> Result<(Plan, Option<PendingShareAcks>), ApiError> {
-    let (group, member) = member(&broker.context, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
+) -> Result<(ShareFetchPlan, Option<PendingShareAcks>), ApiError> {
+    let (group, member) =
+        validate_group_member(&broker.context, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
     check_renewal(request)?;
     let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
     let epoch = request.share_session_epoch;
@@ -153,16 +154,17 @@ fn prepare_fetch(
     });
     let partitions = if epoch == FINAL_EPOCH || request.is_renew_ack { Vec::new() } else { partitions };
     let target = |topic_partition: TopicIdPartition| {
-        let key = Key { group: Arc::clone(&group), topic: topic_partition.0, partition: topic_partition.1 };
+        let key =
+            SharePartitionKey { group: Arc::clone(&group), topic: topic_partition.0, partition: topic_partition.1 };
         let share_partition = check_partition(caller, &image, topic_partition)
             .and_then(|()| broker.coordinators.share_partitions.get_or_load(&broker.coordinators, &key));
-        Target { topic_partition, share_partition }
+        ShareFetchTarget { topic_partition, share_partition }
     };
     let is_limited = request.share_acquire_mode == RECORD_LIMIT;
     let of_quota = broker.throttle.max_response_bytes(caller);
     let bytes_max =
         usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
-    let plan = Plan {
+    let plan = ShareFetchPlan {
         settings: broker.coordinators.share_partitions.settings(&image, &group),
         targets: partitions.into_iter().map(target).collect(),
         acquire_request: AcquireRequest {
@@ -215,8 +217,11 @@ fn session_partitions(
             let forgotten = request.forgotten_topics_data.iter();
             let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
             let forgotten: Vec<TopicIdPartition> = forgotten.collect();
-            let mut partitions =
-                broker.coordinators.share_partitions.sessions().update(group, member, epoch, &named, &forgotten)?;
+            let mut partitions = broker
+                .coordinators
+                .share_partitions
+                .sessions()
+                .update_partitions(group, member, epoch, &named, &forgotten)?;
             let rotation = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
             partitions.rotate_left(rotation);
             Ok(partitions)
@@ -241,7 +246,7 @@ fn request_acks(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (TopicI
 }
 
 /// Waits until enough records can be acquired or the deadline passes.
-async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> AcquireAttempt {
+async fn wait_for_records(broker: &Arc<Broker>, caller: &Caller, plan: &ShareFetchPlan) -> AcquireAttempt {
     let signal = Arc::new(Signal::default());
     let _watch = WatchGuard { targets: &plan.targets, signal: &signal };
     let mut remote_reads: Vec<RemoteRead> = Vec::new();
@@ -249,7 +254,7 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> AcquireAtte
         // Register for notifications before reading. A change that happens in between is then either seen by the read
         // or triggers a notification.
         for share_partition in plan.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
-            share_partition.partition.watch(&signal, Event::RecordsVisible);
+            share_partition.partition.watch(&signal, PartitionEvent::RecordsVisible);
             share_partition.watch(&signal);
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
@@ -271,13 +276,13 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> AcquireAtte
             }
             return attempt;
         }
-        broker.replica_manager.wait(caller.timers(), &signal, plan.deadline).await;
+        broker.replica_manager.wait_for_signal(caller.timers(), &signal, plan.deadline).await;
     }
 }
 
 /// A guard that unregisters the signal from all waiter lists however the wait ends.
 struct WatchGuard<'w> {
-    targets: &'w [Target],
+    targets: &'w [ShareFetchTarget],
     signal: &'w Arc<Signal>,
 }
 
@@ -291,6 +296,6 @@ impl Drop for WatchGuard<'_> {
 }
 
 /// Returns the error's message, unless it is empty.
-fn message(error: &ApiError) -> Option<Cow<'static, str>> {
+fn non_empty_message(error: &ApiError) -> Option<Cow<'static, str>> {
     Some(error.message.clone()).filter(|message| !message.is_empty())
 }

@@ -10,19 +10,19 @@ use authorizer::{Operation, Resource};
 use coordinator_runtime::coordinators::GroupCoordinator;
 use coordinator_runtime::share_partitions::persister;
 use coordinator_runtime::share_partitions::persister::ShareStateRequest;
-use group_coordinator::share::Initialize;
+use group_coordinator::share::InitializeStateRequest;
 use network::Reply;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use protocol::wire::FromApiError;
-use share_coordinator::Key;
+use share_coordinator::SharePartitionKey;
 use share_coordinator::coordinator::InitialState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, Uuid};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
-    if let Err(error) = check(broker, caller, request) {
+    if let Err(error) = validate_request(broker, caller, request) {
         return caller.reply_error(request, &error);
     }
     let group: Arc<str> = (*request.group_id).into();
@@ -45,7 +45,11 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
     )
 }
 
-fn check(broker: &Broker, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+fn validate_request(
+    broker: &Broker,
+    caller: &Caller,
+    request: &ShareGroupHeartbeatRequest<'_>,
+) -> Result<(), ApiError> {
     share_protocol(&broker.context.quorum.borrow_image())?;
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     check_member(&request.member_id)?;
@@ -58,7 +62,7 @@ pub(super) async fn initialize_and_report(
     broker: Arc<Broker>,
     of_node: Caller,
     group: Arc<str>,
-    initialize: Initialize,
+    initialize: InitializeStateRequest,
 ) {
     let state_epoch = initialize.state_epoch;
     let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
@@ -94,7 +98,7 @@ pub(super) async fn initialize_states(
     let created = ensure_internal_topic(broker, CoordinatorType::Share, of_node).await;
     let mut outcomes = Vec::new();
     for (topic, (partition, start)) in partitions {
-        let key = Key { group: Arc::clone(group), topic, partition };
+        let key = SharePartitionKey { group: Arc::clone(group), topic, partition };
         let request = ShareStateRequest::Initialize(InitialState { state_epoch, start });
         let outcome = match &created {
             Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request).await.map(drop),

@@ -33,7 +33,7 @@ use protocol::messages::describe_share_group_offsets_response::{
 };
 use protocol::wire::FromApiError;
 use share_coordinator::coordinator::Reply as Said;
-use share_coordinator::{Key, Summary};
+use share_coordinator::{SharePartitionKey, Summary};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ async fn describe_group(
     let mut summaries: BTreeMap<(Uuid, i32), Summary> = BTreeMap::new();
     for (topic, (_, partitions)) in &partitions_by_topic {
         for partition in partitions {
-            let key = Key { group: Arc::clone(&group), topic: *topic, partition: *partition };
+            let key = SharePartitionKey { group: Arc::clone(&group), topic: *topic, partition: *partition };
             match persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Summary).await {
                 Ok(Said::Summary(summary)) => {
                     summaries.insert((*topic, *partition), summary);
@@ -141,14 +141,15 @@ async fn describe_group(
             }
         }
     }
-    let latest = end_offsets::offsets(&broker.replica_manager, caller.timers(), &partitions_by_topic, |tp| {
-        summaries.get(&tp).is_some_and(is_counted)
-    })
-    .await;
+    let latest =
+        end_offsets::fetch_latest_offsets(&broker.replica_manager, caller.timers(), &partitions_by_topic, |tp| {
+            summaries.get(&tp).is_some_and(is_counted)
+        })
+        .await;
     let topics = partitions_by_topic.into_iter().map(|(topic_id, (name, partitions))| {
         let partitions = partitions.into_iter().map(|index| {
             let tp = (topic_id, index);
-            described(index, summaries.get(&tp), latest.get(&tp))
+            describe_partition_offset(index, summaries.get(&tp), latest.get(&tp))
         });
         let (topic_name, partitions) = (Cow::Owned(name), partitions.collect());
         Topic { topic_id, topic_name, partitions, ..Topic::default() }
@@ -161,7 +162,11 @@ fn is_counted(summary: &Summary) -> bool {
     summary.start >= 0 && summary.complete_count >= 0
 }
 
-fn described(index: i32, summary: Option<&Summary>, latest: Option<&Result<i64, ErrorCode>>) -> Partition<'static> {
+fn describe_partition_offset(
+    index: i32,
+    summary: Option<&Summary>,
+    latest: Option<&Result<i64, ErrorCode>>,
+) -> Partition<'static> {
     let nowhere = Partition { partition_index: index, start_offset: -1, lag: -1, ..Partition::default() };
     let Some(summary) = summary else { return nowhere };
     let found = Partition { start_offset: summary.start, leader_epoch: summary.leader_epoch, ..nowhere };
@@ -286,18 +291,18 @@ async fn delete_offsets(
     for topic in &request.topics {
         match caller.check(Operation::Read, Resource::topic(&topic.topic_name)) {
             Ok(()) => topics.push(&*topic.topic_name),
-            Err(error) => responses.push(deleted(&topic.topic_name, Uuid::ZERO, Some(&error))),
+            Err(error) => responses.push(topic_deletion_result(&topic.topic_name, Uuid::ZERO, Some(&error))),
         }
     }
     let reply = run_on_group(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.delete_share_offsets(cx, &request.group_id, &topics, effects);
     });
     let group_coordinator::Reply::ShareDeleted(found) = reply.await? else { return Err(unexpected_reply_error()) };
-    responses.extend(found.unknown.iter().map(|(name, error)| deleted(name, Uuid::ZERO, Some(error))));
+    responses.extend(found.unknown.iter().map(|(name, error)| topic_deletion_result(name, Uuid::ZERO, Some(error))));
     let group: Arc<str> = (*request.group_id).into();
     for (topic, outcome) in delete_group_state(broker, &group, &found.topics).await {
         let name = found.topics.get(&topic).map_or("", |(name, _)| name);
-        responses.push(deleted(name, topic, outcome.as_ref().err()));
+        responses.push(topic_deletion_result(name, topic, outcome.as_ref().err()));
     }
     Ok(DeleteShareGroupOffsetsResponse { responses, ..DeleteShareGroupOffsetsResponse::default() })
 }
@@ -313,7 +318,7 @@ pub(crate) async fn delete_group_state(
     for (topic, (_, partitions)) in partitions_by_topic {
         let mut outcome = Ok(());
         for partition in partitions {
-            let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
+            let key = SharePartitionKey { group: Arc::clone(group), topic: *topic, partition: *partition };
             let deleted =
                 persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Delete).await.map(drop);
             outcome = outcome.and(deleted);
@@ -332,7 +337,11 @@ pub(crate) async fn delete_group_state(
     outcomes
 }
 
-fn deleted(name: &str, topic_id: Uuid, error: Option<&ApiError>) -> DeleteShareGroupOffsetsResponseTopic<'static> {
+fn topic_deletion_result(
+    name: &str,
+    topic_id: Uuid,
+    error: Option<&ApiError>,
+) -> DeleteShareGroupOffsetsResponseTopic<'static> {
     DeleteShareGroupOffsetsResponseTopic {
         topic_name: Cow::Owned(name.to_owned()),
         topic_id,

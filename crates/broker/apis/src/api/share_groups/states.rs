@@ -13,7 +13,7 @@ use protocol::messages::read_share_group_state_summary_request::ReadShareGroupSt
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::Response;
 use share_coordinator::coordinator::{InitialState, Reply as Said};
-use share_coordinator::{Key, StateBatch, StateUpdate};
+use share_coordinator::{SharePartitionKey, StateBatch, StateUpdate};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, Uuid};
@@ -39,7 +39,7 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
     }
     let group: Arc<str> = group.into();
     let op = |topic: Uuid, (partition, op): (i32, ShareStateRequest)| {
-        let key = Key { group: Arc::clone(&group), topic, partition };
+        let key = SharePartitionKey { group: Arc::clone(&group), topic, partition };
         (partition, submit_local(coordinators, &key, &op))
     };
     let waiting: Vec<(Uuid, Vec<_>)> = requests
@@ -216,7 +216,7 @@ pub(crate) fn delete(
     )
 }
 
-pub(crate) fn summary(
+pub(crate) fn read_summary(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &ReadShareGroupStateSummaryRequest<'_>,

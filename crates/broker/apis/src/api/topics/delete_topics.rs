@@ -21,7 +21,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
         && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
         let image = context.image();
-        let mut is_left = |name: Option<&str>, id| match check(caller, &image, name, id) {
+        let mut is_left = |name: Option<&str>, id| match authorize_deletion(caller, &image, name, id) {
             Ok(()) => true,
             Err(result) => {
                 denied.push(*result);
@@ -40,7 +40,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
 
 /// Authorizes the deletion of one topic. If the caller may not describe the topic, the error reveals neither whether
 /// the topic exists nor which name belongs to a topic ID.
-fn check(
+fn authorize_deletion(
     caller: &Caller,
     image: &MetadataImage,
     name: Option<&str>,

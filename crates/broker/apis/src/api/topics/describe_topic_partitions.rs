@@ -43,8 +43,10 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
     }
     let limit =
         request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
-    let mut page =
-        Page { remaining: usize::try_from(limit).unwrap_or(1), response: DescribeTopicPartitionsResponse::default() };
+    let mut page = Page {
+        remaining_partitions: usize::try_from(limit).unwrap_or(1),
+        response: DescribeTopicPartitionsResponse::default(),
+    };
     for name in all.range(from.0.clone()..) {
         let first = if *name == from.0 { from.1 } else { 0 };
         if page.is_full(name, first) {
@@ -72,7 +74,7 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
     let allowed = page.response.topics.iter_mut();
     for topic in allowed.filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code()) {
         let name = topic.name.as_deref().unwrap_or_default();
-        topic.topic_authorized_operations = caller.operations(Resource::topic(name));
+        topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
     }
     caller.reply_now(&page.response)
 }
@@ -89,17 +91,17 @@ fn invalid_cursor_response<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) 
 }
 
 struct Page {
-    remaining: usize,
+    remaining_partitions: usize,
     response: DescribeTopicPartitionsResponse<'static>,
 }
 
 impl Page {
     fn is_full(&mut self, name: &str, partition_index: i32) -> bool {
-        if self.remaining == 0 {
+        if self.remaining_partitions == 0 {
             self.response.next_cursor =
                 Some(Cursor { topic_name: Cow::Owned(name.to_owned()), partition_index, ..Cursor::default() });
         }
-        self.remaining == 0
+        self.remaining_partitions == 0
     }
 
     fn add_unknown(&mut self, name: &str) {
@@ -122,7 +124,7 @@ impl Page {
                 break;
             }
             partitions.push(describe(image, index, partition));
-            self.remaining -= 1;
+            self.remaining_partitions -= 1;
         }
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Owned(topic.name().to_string())),

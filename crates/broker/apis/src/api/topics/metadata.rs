@@ -27,7 +27,7 @@ enum RequestedTopics {
 
 /// The brokers that a response lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Listed {
+enum BrokerVisibility {
     Unfenced,
     /// Unfenced brokers and recently fenced ones: see [`crate::request::recently_fenced`].
     WithRecentlyFenced,
@@ -42,8 +42,11 @@ pub(crate) fn handle(
     // List recently fenced brokers only for librdkafka producers and consumers, which request specific topics. All
     // other requests get only unfenced brokers.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
-    let listed =
-        if names_topics && software.is_some_and(is_librdkafka) { Listed::WithRecentlyFenced } else { Listed::Unfenced };
+    let listed = if names_topics && software.is_some_and(is_librdkafka) {
+        BrokerVisibility::WithRecentlyFenced
+    } else {
+        BrokerVisibility::Unfenced
+    };
     if !has_other_brokers(broker) {
         return build_reply(broker, caller, &request, listed);
     }
@@ -51,7 +54,12 @@ pub(crate) fn handle(
     reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request, listed))
 }
 
-fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, listed: Listed) -> Reply {
+fn build_reply(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &MetadataRequest<'_>,
+    listed: BrokerVisibility,
+) -> Reply {
     if let Err(reason) = crate::api::check_item_count(request.topics.as_ref().map_or(0, Vec::len)) {
         return Reply::Close(reason.into());
     }
@@ -106,7 +114,7 @@ fn add_authorized_operations(
         for topic in &mut resp.topics {
             let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
             if let Some(name) = topic.name.as_ref().filter(|_| !is_denied) {
-                topic.topic_authorized_operations = caller.operations(Resource::topic(name));
+                topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
             }
         }
     }
@@ -191,7 +199,7 @@ fn response(
     version: i16,
     requested: &RequestedTopics,
     listener: &str,
-    listed: Listed,
+    listed: BrokerVisibility,
     created: &[AutoCreateResult],
 ) -> MetadataResponse<'static> {
     let created: BTreeMap<&str, ErrorCode> = created.iter().map(|topic| (&*topic.name, topic.code)).collect();
@@ -219,7 +227,7 @@ fn response(
     MetadataResponse {
         brokers: broker
             .context
-            .endpoints(image, listener, listed == Listed::WithRecentlyFenced)
+            .endpoints(image, listener, listed == BrokerVisibility::WithRecentlyFenced)
             .into_iter()
             .filter(|endpoint| !endpoint.fenced || broker.recently_fenced.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {

@@ -4,7 +4,7 @@
 //! For older clients, the leader verifies that the client has added the partition. This prevents hanging transactions.
 
 use super::run_on_shard;
-use coordinator_core::Transaction;
+use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{TransactionCoordinator, is_transient_error};
 use network::{Address, PeerError};
@@ -16,13 +16,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-use txn_coordinator::Add;
+use txn_coordinator::AddPartitionsParams;
 use types::{ApiError, ErrorCode, NodeId};
 
 /// The API version used for a coordinator on another node.
-const VERSION: i16 = 5;
+const ADD_PARTITIONS_VERSION: i16 = 5;
 /// The request timeout for a coordinator on another node.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the broker keeps retrying while the transaction coordinator moves to another node. After that, retrying is
 /// left to the client.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,14 +32,17 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// The partitions that a transaction is about to write to.
 pub(crate) struct TxnPartitionsToAdd<'a> {
     pub id: &'a str,
-    pub(crate) producer: Transaction,
+    pub(crate) producer: ProducerIdAndEpoch,
     pub partitions: Vec<(Box<str>, i32)>,
     /// Whether to add the partitions. If false, the client must already have added them.
     pub(crate) should_add: bool,
 }
 
 /// Sends the request to the coordinator, local or remote, and returns its result for each partition.
-pub(crate) async fn join(coordinators: &Coordinators, joining: &TxnPartitionsToAdd<'_>) -> Vec<ErrorCode> {
+pub(crate) async fn add_or_verify_partitions(
+    coordinators: &Coordinators,
+    joining: &TxnPartitionsToAdd<'_>,
+) -> Vec<ErrorCode> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let codes = match send_to_coordinator(coordinators, joining).await {
@@ -74,11 +77,13 @@ async fn send_to_coordinator(
     };
     let address = Address { host: host.to_owned(), port };
     let request = request(joining);
-    let result = coordinators
-        .context
-        .peers
-        .transactions
-        .send_request(&address, &request, VERSION, TIMEOUT, |result| codes(joining, &result));
+    let result = coordinators.context.peers.transactions.send_request(
+        &address,
+        &request,
+        ADD_PARTITIONS_VERSION,
+        COORDINATOR_TIMEOUT,
+        |result| partition_error_codes(joining, &result),
+    );
     result.await.map_err(|error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string()))
 }
 
@@ -86,14 +91,17 @@ async fn add_locally(
     coordinators: &Coordinators,
     joining: &TxnPartitionsToAdd<'_>,
 ) -> Result<Vec<ErrorCode>, ApiError> {
-    let add = Add {
+    let add = AddPartitionsParams {
         id: joining.id.into(),
         producer: joining.producer,
         partitions: joining.partitions.clone(),
         verify_only: !joining.should_add,
         client_version: if joining.should_add { 2 } else { 0 },
     };
-    match run_on_shard(coordinators, joining.id, |all, now, ticket, effects| all.add(now, ticket, add, effects)).await?
+    match run_on_shard(coordinators, joining.id, |all, now, ticket, effects| {
+        all.add_partitions(now, ticket, add, effects)
+    })
+    .await?
     {
         txn_coordinator::TxnReply::Partitions(codes) => Ok(codes),
         _ => Err(super::unexpected_reply_error()),
@@ -119,7 +127,10 @@ fn request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'stati
     AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
 }
 
-fn codes(joining: &TxnPartitionsToAdd<'_>, response: &AddPartitionsToTxnResponse<'_>) -> Vec<ErrorCode> {
+fn partition_error_codes(
+    joining: &TxnPartitionsToAdd<'_>,
+    response: &AddPartitionsToTxnResponse<'_>,
+) -> Vec<ErrorCode> {
     let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
     let codes_by_partition: BTreeMap<(&str, i32), i16> = topics
         .flat_map(|topic| {

@@ -19,7 +19,7 @@ use protocol::messages::add_partitions_to_txn_response::{
 use protocol::wire::FromApiError;
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn_coordinator::Add;
+use txn_coordinator::AddPartitionsParams;
 use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// The first version that supports multiple transactions per request.
@@ -37,17 +37,17 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartiti
     if let Err(error) = right {
         return caller.reply_error(request, &error);
     }
-    let all: Vec<Add> = if version < BATCHED_MIN_VERSION {
+    let all: Vec<AddPartitionsParams> = if version < BATCHED_MIN_VERSION {
         let producer = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let (id, topics) = (&request.v3_and_below_transactional_id, &request.v3_and_below_topics);
-        vec![add(id, producer, topics, false, 0)]
+        vec![build_add_operation(id, producer, topics, false, 0)]
     } else {
         let transactions = request.transactions.iter();
         let client_version = if version >= IMPLICIT_ADD_MIN_VERSION { 2 } else { 0 };
         transactions
             .map(|one| {
                 let producer = (one.producer_id, one.producer_epoch);
-                add(&one.transactional_id, producer, &one.topics, one.verify_only, client_version)
+                build_add_operation(&one.transactional_id, producer, &one.topics, one.verify_only, client_version)
             })
             .collect()
     };
@@ -77,15 +77,15 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartiti
     }))
 }
 
-fn add(
+fn build_add_operation(
     id: &str,
     (producer, epoch): (i64, i16),
     topics: &[AddPartitionsToTxnTopic<'_>],
     verify_only: bool,
     client_version: i16,
-) -> Add {
+) -> AddPartitionsParams {
     let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| (Box::from(&*topic.name), *one)));
-    Add {
+    AddPartitionsParams {
         id: id.into(),
         producer: (ProducerId(producer), ProducerEpoch(epoch)),
         partitions: partitions.collect(),
@@ -96,7 +96,7 @@ fn add(
 
 /// Adds the partitions to the transaction and returns an error code for each. If any partition does not exist, or
 /// `client` may not write to it, no partition is added.
-async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<ErrorCode> {
+async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &AddPartitionsParams) -> Vec<ErrorCode> {
     if let Err(api_error) = check_id(&add.id) {
         return vec![api_error.code; add.partitions.len()];
     }
@@ -118,7 +118,7 @@ async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &Add) -
             .collect();
     }
     match run_on_shard(&broker.coordinators, &add.id, |all, now, ticket, effects| {
-        all.add(now, ticket, add.clone(), effects)
+        all.add_partitions(now, ticket, add.clone(), effects)
     })
     .await
     {
@@ -165,7 +165,7 @@ pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &Ad
         let code = match created.and_then(|()| GroupCoordinator::partition_for(&broker.context.image(), &group)) {
             Ok(index) => {
                 let partitions = vec![(Groups::TOPIC.into(), index)];
-                let add = Add { id, producer, partitions, verify_only: false, client_version: 0 };
+                let add = AddPartitionsParams { id, producer, partitions, verify_only: false, client_version: 0 };
                 validate_and_add(&broker, None, &add).await.first().copied().unwrap_or(ErrorCode::None)
             }
             Err(error) => {

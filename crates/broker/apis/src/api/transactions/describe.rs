@@ -106,7 +106,7 @@ pub(crate) fn handle_list(
     };
     // A filter with only unknown states matches nothing.
     let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
-    let indexes = if admits_none { Vec::new() } else { coordinators.transactions.indexes() };
+    let indexes = if admits_none { Vec::new() } else { coordinators.transactions.shard_indexes() };
     let list = |index| {
         coordinators.transactions.submit(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects))
     };

@@ -3,14 +3,14 @@
 use super::{PRODUCER_FENCED_MIN_VERSION, check_id, error_for_version, run_with_producer_id, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::{Transaction, TransactionOutcome};
+use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use protocol::wire::FromApiError;
 use std::sync::Arc;
-use txn_coordinator::End;
+use txn_coordinator::EndTxnParams;
 use types::{ApiError, ProducerEpoch, ProducerId};
 
 /// The first version in which the client takes its next epoch from the response.
@@ -23,7 +23,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     if let Err(error) = caller.check(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
         return caller.reply_error(request, &error);
     }
-    let end = End {
+    let end = EndTxnParams {
         id: (&*request.transactional_id).into(),
         producer: (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)),
         outcome: if request.committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
@@ -45,9 +45,9 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-async fn end_transaction(coordinators: &Coordinators, end: &End) -> Result<Transaction, ApiError> {
+async fn end_transaction(coordinators: &Coordinators, end: &EndTxnParams) -> Result<ProducerIdAndEpoch, ApiError> {
     let reply = run_with_producer_id(coordinators, &end.id, |transactions, new_producer_id, now, ticket, effects| {
-        transactions.end(now, ticket, &End { new_producer_id, ..end.clone() }, effects);
+        transactions.end_txn(now, ticket, &EndTxnParams { new_producer_id, ..end.clone() }, effects);
     });
     match reply.await? {
         txn_coordinator::TxnReply::Producer(producer) => Ok(producer),

@@ -4,14 +4,14 @@
 use super::{check_id, error_for_version, run_with_producer_id, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
-use coordinator_core::Transaction;
+use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use protocol::wire::FromApiError;
 use std::sync::Arc;
-use txn_coordinator::Init;
+use txn_coordinator::InitProducerIdParams;
 use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// The first version whose clients understand PRODUCER_FENCED.
@@ -27,13 +27,13 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }
     let transactional = match request.transactional_id.as_deref() {
         Some(id) => match check_id(id) {
-            Ok(()) => Some(init(id, request)),
+            Ok(()) => Some(build_init_operation(id, request)),
             Err(error) => return caller.reply_error(request, &error),
         },
         None => None,
     };
     if let (None, Some(id)) = (&transactional, coordinators.producer_ids.next_cached()) {
-        return caller.reply_now(&granted((id, ProducerEpoch(0))));
+        return caller.reply_now(&success_response((id, ProducerEpoch(0))));
     }
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Deferred(Box::pin(async move {
@@ -41,7 +41,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             Some(init) => init_producer(&coordinators, init).await,
             None => coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
         };
-        let response = producer.map(granted).unwrap_or_else(|error| {
+        let response = producer.map(success_response).unwrap_or_else(|error| {
             let code = error_for_version(error.code, caller.version(), PRODUCER_FENCED_MIN_VERSION);
             InitProducerIdResponse::from_error(&ApiError { code, ..error })
         });
@@ -58,9 +58,9 @@ fn authorize(caller: &Caller, request: &InitProducerIdRequest<'_>) -> Result<(),
     }
 }
 
-fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
+fn build_init_operation(id: &str, request: &InitProducerIdRequest<'_>) -> InitProducerIdParams {
     let known = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
-    Init {
+    InitProducerIdParams {
         id: id.into(),
         timeout_ms: request.transaction_timeout_ms,
         current_producer: (request.producer_id >= 0).then_some(known),
@@ -68,9 +68,12 @@ fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
     }
 }
 
-async fn init_producer(coordinators: &Coordinators, init: &Init) -> Result<Transaction, ApiError> {
+async fn init_producer(
+    coordinators: &Coordinators,
+    init: &InitProducerIdParams,
+) -> Result<ProducerIdAndEpoch, ApiError> {
     let reply = run_with_producer_id(coordinators, &init.id, |transactions, new_producer_id, now, ticket, effects| {
-        transactions.init(now, ticket, Init { new_producer_id, ..init.clone() }, effects);
+        transactions.init_producer_id(now, ticket, InitProducerIdParams { new_producer_id, ..init.clone() }, effects);
     });
     match reply.await? {
         txn_coordinator::TxnReply::Producer(producer) => Ok(producer),
@@ -78,6 +81,6 @@ async fn init_producer(coordinators: &Coordinators, init: &Init) -> Result<Trans
     }
 }
 
-fn granted((id, epoch): Transaction) -> InitProducerIdResponse {
+fn success_response((id, epoch): ProducerIdAndEpoch) -> InitProducerIdResponse {
     InitProducerIdResponse { producer_id: id.0, producer_epoch: epoch.0, ..InitProducerIdResponse::default() }
 }

@@ -34,11 +34,11 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     Reply::Deferred(Box::pin(async move {
         let deadline = coordinators.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
         while !writing.poll_complete(&signal, &mut CommitGroup::default()) {
-            if !coordinators.replica_manager.wait(caller.timers(), &signal, deadline).await {
+            if !coordinators.replica_manager.wait_for_signal(caller.timers(), &signal, deadline).await {
                 break;
             }
         }
-        caller.encode_delayed(&response(&request, writing.codes().into_iter().map(to_retriable_error)))
+        caller.encode_delayed(&response(&request, writing.into_error_codes().into_iter().map(to_retriable_error)))
     }))
 }
 

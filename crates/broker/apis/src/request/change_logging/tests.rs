@@ -8,17 +8,17 @@ use protocol::messages::topic_record::TopicRecord;
 use protocol::metadata_record::MetadataRecord;
 use types::Uuid;
 
-fn topic(name: &str, id: u128) -> VersionedRecord {
+fn topic_record(name: &str, id: u128) -> VersionedRecord {
     let record = TopicRecord { name: name.to_owned().into(), topic_id: Uuid(id), ..TopicRecord::default() };
     (MetadataRecord::Topic(record), 0)
 }
 
-fn partition(id: u128, partition_id: i32) -> VersionedRecord {
+fn partition_record(id: u128, partition_id: i32) -> VersionedRecord {
     let record = PartitionRecord { topic_id: Uuid(id), partition_id, replicas: vec![1], ..PartitionRecord::default() };
     (MetadataRecord::Partition(record), 1)
 }
 
-fn config(resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> VersionedRecord {
+fn config_record(resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> VersionedRecord {
     let record = ConfigRecord {
         resource_type,
         resource_name: resource.to_owned().into(),
@@ -32,19 +32,24 @@ fn config(resource_type: i8, resource: &str, name: &str, value: Option<&str>) ->
 #[test]
 fn topic_and_config_changes_are_logged() {
     let mut image = MetadataImage::default();
-    let records = [topic("rides", 1), partition(1, 0), partition(1, 1), config(2, "rides", "retention.ms", Some("5"))];
+    let records = [
+        topic_record("rides", 1),
+        partition_record(1, 0),
+        partition_record(1, 1),
+        config_record(2, "rides", "retention.ms", Some("5")),
+    ];
     assert_eq!(
         describe_changes(&image, &records),
         ["created topic rides with 2 partitions", "set retention.ms of topic rides to 5"]
     );
     records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
-    assert_eq!(describe_changes(&image, &[partition(1, 2)]), ["increased topic rides to 3 partitions"]);
+    assert_eq!(describe_changes(&image, &[partition_record(1, 2)]), ["increased topic rides to 3 partitions"]);
     let removed = RemoveTopicRecord { topic_id: Uuid(1), ..RemoveTopicRecord::default() };
     assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["deleted topic rides"]);
     let configs = [
-        config(4, "", "log.retention.ms", None),
-        config(4, "1", "ssl.key.password", Some("secret")),
-        config(32, "a\nb", "consumer.session.timeout.ms", Some("9")),
+        config_record(4, "", "log.retention.ms", None),
+        config_record(4, "1", "ssl.key.password", Some("secret")),
+        config_record(32, "a\nb", "consumer.session.timeout.ms", Some("9")),
     ];
     assert_eq!(
         describe_changes(&image, &configs),
@@ -58,7 +63,7 @@ fn topic_and_config_changes_are_logged() {
 
 #[test]
 fn logged_changes_per_request_are_capped() {
-    let many: Vec<VersionedRecord> = (0..1000).map(|id| topic(&format!("t{id}"), id + 1)).collect();
+    let many: Vec<VersionedRecord> = (0..1000).map(|id| topic_record(&format!("t{id}"), id + 1)).collect();
     let messages = describe_changes(&MetadataImage::default(), &many);
     assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
     assert_eq!(messages.last().map(String::as_str), Some("and 980 more changes by the same request"));

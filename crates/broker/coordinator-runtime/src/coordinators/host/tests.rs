@@ -6,7 +6,7 @@ use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
 use log_dirs::Committer;
 use metadata::MetadataImage;
-use partition::partition::testing::{drain_commits, partition, replace_log};
+use partition::partition::testing::{drain_commits, new_leader_partition, replace_log};
 use partition::partition::{HighWatermarkListener, Partition};
 use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
@@ -19,9 +19,9 @@ use telemetry::Metrics;
 use test_util::ManualClock;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, SeededRng, Timestamp};
 
-const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
+const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_000) };
 
-fn groups(image: &MetadataImage) -> Groups {
+fn new_groups_state_machine(image: &MetadataImage) -> Groups {
     Groups::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
 }
 
@@ -40,7 +40,7 @@ impl ShardFixture {
         disk.create_dir(Path::new("/d")).unwrap();
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let committer = Arc::new(Committer::new(Arc::clone(&clock)));
-        let partition = partition(&disk, &committer, 0);
+        let partition = new_leader_partition(&disk, &committer, 0);
         let metrics = Arc::new(Metrics::default());
         let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let image = MetadataImage::default();
@@ -51,7 +51,7 @@ impl ShardFixture {
     }
 
     fn load(&self) {
-        self.host.load(groups, NOW);
+        self.host.load(new_groups_state_machine, NOW);
     }
 
     /// Commits one offset for a group without members.
@@ -98,7 +98,7 @@ impl ShardFixture {
         let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
         let host = ShardRuntime::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
-        host.load(groups, NOW);
+        host.load(new_groups_state_machine, NOW);
         host
     }
 
@@ -207,7 +207,7 @@ impl Clock for LogReplacingClock {
         if self.0.is_leader() && !self.0.is_empty() {
             replace_log(&self.0);
         }
-        NOW.mono
+        NOW.monotonic
     }
 }
 

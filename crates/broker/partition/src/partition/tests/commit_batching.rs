@@ -21,24 +21,26 @@ impl LeaderFollowerFixture {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
         let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn Clock>));
-        let pair = LeaderFollowerFixture { partition: partition(&disk, &committer, 0), disk, clock, committer };
-        elect(&pair.partition, 1, 0, (2, 2));
+        let pair =
+            LeaderFollowerFixture { partition: new_leader_partition(&disk, &committer, 0), disk, clock, committer };
+        elect_leader(&pair.partition, 1, 0, (2, 2));
         for end in [3, 6] {
             (0..3).for_each(|_| pair.produce());
             pair.clock.advance(1);
-            assert!(pair.commit_once() && !pair.fetch(end));
+            assert!(pair.commit_once() && !pair.fetch_returns_records(end));
             assert_eq!(pair.partition.high_watermark(), Offset(end));
         }
         pair
     }
 
     fn produce(&self) {
-        self.produce_with(Signal::default());
+        self.produce_with_signal(Signal::default());
     }
 
-    fn produce_with(&self, signal: Signal) {
-        let bytes = batch();
-        let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
+    fn produce_with_signal(&self, signal: Signal) {
+        let bytes = sample_batch();
+        let written =
+            self.partition.append_produced(&ValidBatch::from_internal_batch(&bytes).unwrap(), -1, None, Timestamp(0));
         let awaited = written.unwrap().awaited_records.expect("the batch should not be committed yet");
         assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
     }
@@ -48,11 +50,11 @@ impl LeaderFollowerFixture {
     }
 
     /// Returns whether a follower fetch at `offset` returns records.
-    fn fetch(&self, offset: i64) -> bool {
-        self.read(offset).unwrap().slice.is_some()
+    fn fetch_returns_records(&self, offset: i64) -> bool {
+        self.read_as_follower(offset).unwrap().slice.is_some()
     }
 
-    fn read(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
+    fn read_as_follower(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
         let follower = Follower { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
         self.partition.read(&ReadRequest {
             offset: Offset(offset),
@@ -67,11 +69,11 @@ impl LeaderFollowerFixture {
     }
 
     /// Makes the follower wait for records, and counts how often it is woken.
-    fn wait(&self) -> Arc<AtomicUsize> {
+    fn count_follower_wakeups(&self) -> Arc<AtomicUsize> {
         let woken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&woken);
         let signal = Signal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
-        self.partition.watch(&Arc::new(signal), Event::Appended);
+        self.partition.watch(&Arc::new(signal), PartitionEvent::Appended);
         woken
     }
 }
@@ -79,27 +81,27 @@ impl LeaderFollowerFixture {
 #[test]
 fn commit_delay_holds_back_fsync_and_replication_until_expected_requests_arrive() {
     let pair = LeaderFollowerFixture::with_commit_delay();
-    let woken = pair.wait();
+    let woken = pair.count_follower_wakeups();
     for _ in 0..2 {
         pair.produce();
-        pair.partition.watch(&Arc::default(), Event::RecordsVisible);
-        assert!(!pair.commit_once() && !pair.fetch(6) && woken.load(Ordering::Relaxed) == 0);
+        pair.partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
+        assert!(!pair.commit_once() && !pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 0);
     }
-    assert!(pair.fetch(3), "committed records should never be held back");
+    assert!(pair.fetch_returns_records(3), "committed records should never be held back");
     pair.produce();
-    assert!(pair.commit_once() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+    assert!(pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1);
     assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not acknowledged the records yet");
 }
 
 #[test]
 fn batching_delay_expires_without_further_requests() {
     let pair = LeaderFollowerFixture::with_commit_delay();
-    let woken = pair.wait();
+    let woken = pair.count_follower_wakeups();
     pair.produce();
     pair.clock.advance(1);
-    assert!(!pair.commit_once() && !pair.fetch(6));
+    assert!(!pair.commit_once() && !pair.fetch_returns_records(6));
     pair.clock.advance(1);
-    assert!(pair.commit_once() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+    assert!(pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1);
 }
 
 #[test]
@@ -118,12 +120,12 @@ fn commit_delay_holds_back_replication_with_pagecache_durability() {
     use_page_cache(&pair.partition);
     (0..3).for_each(|_| pair.produce());
     pair.clock.advance(1);
-    assert!(!pair.fetch(9));
+    assert!(!pair.fetch_returns_records(9));
     pair.produce();
-    assert!(!pair.fetch(9), "the delay should last until two more requests arrive");
+    assert!(!pair.fetch_returns_records(9), "the delay should last until two more requests arrive");
     pair.clock.advance(2);
     pair.commit_once();
-    assert!(pair.fetch(9), "the committer should end the delay even with nothing to sync");
+    assert!(pair.fetch_returns_records(9), "the committer should end the delay even with nothing to sync");
 }
 
 /// The committer normally ends a batching delay, but it may be stuck in a sync. A follower's fetch must then end the
@@ -131,11 +133,11 @@ fn commit_delay_holds_back_replication_with_pagecache_durability() {
 #[test]
 fn follower_fetch_ends_expired_batching_delay() {
     let pair = LeaderFollowerFixture::with_commit_delay();
-    let woken = pair.wait();
+    let woken = pair.count_follower_wakeups();
     pair.produce();
     pair.clock.advance(2);
-    pair.fetch(6);
-    assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch(6));
+    pair.fetch_returns_records(6);
+    assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch_returns_records(6));
 }
 
 /// After an unclean election, a follower whose log was fully truncated may fetch from beyond the leader's log end
@@ -145,7 +147,7 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     (0..3).for_each(|_| pair.produce());
     assert!(pair.commit_once());
-    assert_eq!(pair.read(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
+    assert_eq!(pair.read_as_follower(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
     assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
@@ -156,8 +158,8 @@ fn commit_notifies_waiting_requests_newest_first() {
     let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));
     for request in 0..3 {
         let notified = Arc::clone(&notified);
-        pair.produce_with(Signal::with_callback(move || notified.lock().push(request)));
+        pair.produce_with_signal(Signal::with_callback(move || notified.lock().push(request)));
     }
-    assert!(pair.commit_once() && !pair.fetch(9));
+    assert!(pair.commit_once() && !pair.fetch_returns_records(9));
     assert_eq!(*notified.lock(), [2, 1, 0]);
 }

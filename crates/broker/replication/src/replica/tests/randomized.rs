@@ -6,11 +6,11 @@ use super::super::{DisabledSafetyChecks, Follower, IsrProposal, LeaderAndIsr, Re
 use std::collections::BTreeMap;
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 const ISR_MIN: usize = 2;
 const LAG_MAX_MS: i64 = 20;
-const STEPS: u64 = 600;
-const SEEDS: u64 = 300;
+const STEPS_PER_SEED: u64 = 600;
+const SEED_COUNT: u64 = 300;
 
 /// Identifies a follower's fetch by follower, leader epoch and sequence number.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ struct Simulation {
     nodes: Vec<Node>,
     /// The partition's leader and ISR as known to the controller.
     leader_and_isr: LeaderAndIsr,
-    alive: [bool; NODES],
+    alive: [bool; NODE_COUNT],
     network: Vec<Message>,
     /// The committed records by offset, which a producer or consumer has seen.
     committed: BTreeMap<usize, Record>,
@@ -79,7 +79,7 @@ fn offset(end: usize) -> Offset {
     Offset(end as i64)
 }
 
-fn id(at: usize) -> NodeId {
+fn node_id(at: usize) -> NodeId {
     NodeId(at as i32)
 }
 
@@ -91,9 +91,9 @@ fn end_offset_for_epoch(log: &[Record], epoch: i32) -> (i32, usize) {
 
 impl Simulation {
     fn new(seed: u64, disabled_checks: DisabledSafetyChecks) -> Simulation {
-        let all: Vec<NodeId> = (0..NODES).map(id).collect();
+        let all: Vec<NodeId> = (0..NODE_COUNT).map(node_id).collect();
         let leader_and_isr = LeaderAndIsr {
-            leader: id(0),
+            leader: node_id(0),
             leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
             replicas: all.clone(),
@@ -103,31 +103,31 @@ impl Simulation {
             rng: SeededRng::new(seed),
             disabled_checks,
             now: Monotonic(0),
-            nodes: (0..NODES).map(|_| Node::default()).collect(),
+            nodes: (0..NODE_COUNT).map(|_| Node::default()).collect(),
             leader_and_isr,
-            alive: [true; NODES],
+            alive: [true; NODE_COUNT],
             network: Vec::new(),
             committed: BTreeMap::new(),
             values: 0,
         };
-        (0..NODES).for_each(|at| world.start(at));
+        (0..NODE_COUNT).for_each(|at| world.start_node(at));
         world
     }
 
     fn step(&mut self) -> Result<(), String> {
         self.now = self.now.plus_millis(1);
-        let at = self.rng.below(NODES as u64) as usize;
+        let at = self.rng.below(NODE_COUNT as u64) as usize;
         match self.rng.below(100) {
             0..18 => self.produce(at),
             18..36 => self.sync(at),
             36..62 => self.fetch(at),
-            62..92 => self.deliver(),
+            62..92 => self.deliver_random_message(),
             92..96 => self.apply_metadata(at),
             96..97 if self.nodes[at].replica.is_some() => self.crash(at),
-            96..99 if self.nodes[at].replica.is_none() => self.start(at),
+            96..99 if self.nodes[at].replica.is_none() => self.start_node(at),
             _ => self.propose_isr(at),
         }
-        self.check()
+        self.check_invariants()
     }
 
     fn produce(&mut self, at: usize) {
@@ -150,7 +150,7 @@ impl Simulation {
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
         let offset = replica.fetch_offset().0 as usize;
-        let follower = Follower { node: id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
+        let follower = Follower { node: node_id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
         let last_epoch = offset.checked_sub(1).map_or(-1, |last| node.log[last].0);
         node.last_fetch_seq += 1;
         let fetch_id = FollowerFetchId { follower, epoch: replica.leader().1.0, sequence: node.last_fetch_seq };
@@ -159,7 +159,7 @@ impl Simulation {
 
     /// Delivers a random message. Fetches and their responses are occasionally lost; an ISR change is retried until it
     /// gets a response.
-    fn deliver(&mut self) {
+    fn deliver_random_message(&mut self) {
         if self.network.is_empty() {
             return;
         }
@@ -301,12 +301,12 @@ impl Simulation {
         self.alive[at] = false;
         let mut isr = self.leader_and_isr.isr.clone();
         if isr.len() > 1 {
-            isr.retain(|node| *node != id(at));
+            isr.retain(|node| *node != node_id(at));
         }
-        self.elect(isr);
+        self.elect_leader(isr);
     }
 
-    fn elect(&mut self, isr: Vec<NodeId>) {
+    fn elect_leader(&mut self, isr: Vec<NodeId>) {
         let is_alive = |node: &&NodeId| self.alive[node.0 as usize];
         let leader = match self.leader_and_isr.leader {
             known if isr.contains(&known) && is_alive(&&known) => known,
@@ -324,24 +324,24 @@ impl Simulation {
     }
 
     /// Starts a node with a new broker epoch, fencing its previous registration first.
-    fn start(&mut self, at: usize) {
+    fn start_node(&mut self, at: usize) {
         if self.nodes[at].broker_epoch > 0 && self.alive[at] {
             self.fence(at);
         }
         let node = &mut self.nodes[at];
         node.broker_epoch += 1;
         node.durable_len = node.log.len();
-        let mut replica = Replica::new(id(at), true, offset(node.log.len()), offset(node.high_watermark));
+        let mut replica = Replica::new(node_id(at), true, offset(node.log.len()), offset(node.high_watermark));
         replica.reconfigure(true, ISR_MIN as i32);
         node.replica = Some(replica.with_disabled_checks(self.disabled_checks));
         self.alive[at] = true;
         if self.leader_and_isr.leader == NodeId::NONE {
-            self.elect(self.leader_and_isr.isr.clone());
+            self.elect_leader(self.leader_and_isr.isr.clone());
         }
         self.apply_metadata(at);
     }
 
-    fn check(&mut self) -> Result<(), String> {
+    fn check_invariants(&mut self) -> Result<(), String> {
         for (at, node) in self.nodes.iter().enumerate() {
             let Some(replica) = node.replica.as_ref().filter(|replica| replica.is_leader()) else { continue };
             let committed = replica.high_watermark().0 as usize;
@@ -374,21 +374,21 @@ impl Simulation {
 
     /// Runs all nodes without crashes, and checks that the logs converge and are fully committed.
     fn check_convergence(&mut self) -> Result<(), String> {
-        (0..NODES).filter(|at| self.nodes[*at].replica.is_none()).collect::<Vec<_>>().into_iter().for_each(|at| {
-            self.start(at);
+        (0..NODE_COUNT).filter(|at| self.nodes[*at].replica.is_none()).collect::<Vec<_>>().into_iter().for_each(|at| {
+            self.start_node(at);
         });
         for _ in 0..200 {
             self.now = self.now.plus_millis(1);
-            for at in 0..NODES {
+            for at in 0..NODE_COUNT {
                 self.apply_metadata(at);
                 self.sync(at);
                 self.fetch(at);
                 self.propose_isr(at);
                 while !self.network.is_empty() {
-                    self.deliver();
+                    self.deliver_random_message();
                 }
             }
-            self.check()?;
+            self.check_invariants()?;
         }
         let logs: Vec<_> = self.nodes.iter().map(|node| &node.log).collect();
         let committed = self.nodes.iter().filter_map(|node| node.replica.as_ref());
@@ -402,17 +402,17 @@ impl Simulation {
 }
 
 /// Runs many seeds and returns the first failure.
-fn first_failure(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
-    (0..SEEDS).find_map(|seed| {
+fn find_first_failing_seed(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
+    (0..SEED_COUNT).find_map(|seed| {
         let mut world = Simulation::new(seed, disabled_checks);
-        let went = (0..STEPS).try_for_each(|_| world.step()).and_then(|()| world.check_convergence());
+        let went = (0..STEPS_PER_SEED).try_for_each(|_| world.step()).and_then(|()| world.check_convergence());
         went.err().map(|reason| (seed, reason))
     })
 }
 
 #[test]
 fn acknowledged_records_survive_random_crashes_and_message_delays() {
-    assert_eq!(first_failure(DisabledSafetyChecks::default()), None);
+    assert_eq!(find_first_failing_seed(DisabledSafetyChecks::default()), None);
 }
 
 #[test]
@@ -432,6 +432,6 @@ fn disabling_any_safety_check_loses_records() {
         },
     ];
     for disabled_checks in all {
-        assert!(first_failure(disabled_checks).is_some(), "{disabled_checks:?}");
+        assert!(find_first_failing_seed(disabled_checks).is_some(), "{disabled_checks:?}");
     }
 }

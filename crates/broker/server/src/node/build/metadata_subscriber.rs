@@ -12,7 +12,7 @@ use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
 use partition::Partitions;
 use raft_runtime::MetadataListener;
-use replica_fetcher::Replicas;
+use replica_fetcher::ReplicationManager;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ pub(super) struct ClientPolicies {
     pub(super) authorization: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) recently_fenced: Arc<RecentlyFencedBrokers>,
-    replicas: Arc<Replicas>,
+    replicas: Arc<ReplicationManager>,
     authentication: Arc<Authentication>,
 }
 
@@ -37,7 +37,7 @@ impl ClientPolicies {
     pub(super) fn new(
         config: &NodeConfig,
         clock: &Arc<dyn Clock>,
-        replicas: &Arc<Replicas>,
+        replicas: &Arc<ReplicationManager>,
         authentication: &Arc<Authentication>,
     ) -> Result<ClientPolicies, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
@@ -80,7 +80,7 @@ pub(super) fn new_subscriber(
     config: &Arc<NodeConfig>,
     environment: &Environment,
     partitions: &Arc<Partitions>,
-    replicas: &Arc<Replicas>,
+    replicas: &Arc<ReplicationManager>,
     coordinators: &CoordinatorParts,
     policies: ClientPolicies,
 ) -> MetadataListener {
@@ -137,7 +137,7 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
             rate if rate >= i32::MAX as usize => f64::INFINITY,
             rate => rate as f64,
         },
-        creation_rates: throttle::table(image),
+        creation_rates: throttle::build_quota_table(image),
         window: node_context::quota_window(config, ""),
     })
 }

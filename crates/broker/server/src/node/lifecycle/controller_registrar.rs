@@ -2,7 +2,7 @@
 //! The check is needed because controllers, unlike brokers, send no heartbeats that would reveal a missing
 //! registration.
 
-use super::TIMEOUT;
+use super::CONTROLLER_REQUEST_TIMEOUT;
 use crate::node::background_requests::BackgroundRequests;
 use apis::Broker;
 use metadata::MetadataVersion;
@@ -64,7 +64,7 @@ pub(super) async fn register_controller(
     broker: &Broker,
     request: &ControllerRegistrationRequest<'static>,
 ) -> Result<(), ApiError> {
-    let response = broker.context.controller.send_request(0, request, TIMEOUT).await?;
+    let response = broker.context.controller.send_request(0, request, CONTROLLER_REQUEST_TIMEOUT).await?;
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         // Before `metadata.version` 3.7-IV0, Kafka's controllers store no controller registrations, and the node serves
         // without one.

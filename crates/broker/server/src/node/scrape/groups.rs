@@ -14,15 +14,15 @@ use types::Timestamp;
 
 /// Writes metrics for the groups that this node coordinates, covering at most `max_partitions` partitions. Returns the
 /// partitions covered.
-pub(super) async fn write(
+pub(super) async fn write_coordinated_groups(
     broker: &Arc<Broker>,
     max_partitions: usize,
     out: &mut PrometheusWriter,
 ) -> Vec<GroupPartitionLag> {
-    let groups = lag::groups(&broker.coordinators, |_| true);
+    let groups = lag::matching_groups(&broker.coordinators, |_| true);
     let all = groups.iter().flat_map(|(id, reading)| lag::consumed_partitions(id, reading));
     let mut partitions: Vec<GroupPartitionLag> = all.take(max_partitions).collect();
-    lag::count(&broker.coordinators, &mut partitions, false).await;
+    lag::compute_lag(&broker.coordinators, &mut partitions, false).await;
     partitions.sort_by(|one, other| {
         (&one.group, &one.topic, one.partition).cmp(&(&other.group, &other.topic, other.partition))
     });
@@ -30,7 +30,7 @@ pub(super) async fn write(
     write_topic_metrics(&partitions, broker.context.clock.wall(), out);
     let lags = partitions.iter().filter_map(|entry| Some((labels(entry), entry.count.records?)));
     out.write("kafka_consumergroup_lag", lags);
-    let committed = partitions.iter().map(|entry| (labels(entry), committed(entry).unwrap_or(-1)));
+    let committed = partitions.iter().map(|entry| (labels(entry), committed_offset(entry).unwrap_or(-1)));
     out.write("kafka_consumergroup_current_offset", committed);
     partitions
 }
@@ -48,7 +48,7 @@ fn labels(entry: &GroupPartitionLag) -> [&dyn Display; 3] {
 
 /// Returns the committed offset, or `None` if it is negative. When kafkajs resets a group, it commits a negative value
 /// to indicate where to start, and that value is not a real offset.
-fn committed(entry: &GroupPartitionLag) -> Option<i64> {
+fn committed_offset(entry: &GroupPartitionLag) -> Option<i64> {
     entry.committed.filter(|offset| *offset >= 0)
 }
 
@@ -68,16 +68,16 @@ fn write_topic_metrics(partitions: &[GroupPartitionLag], now: Timestamp, out: &m
     let mut sums: BTreeMap<(&str, &str), (TotalLag, f64)> = BTreeMap::new();
     for entry in partitions {
         let (sum, offsets) = sums.entry((&entry.group, &entry.topic)).or_default();
-        sum.add(&entry.count, now);
+        sum.add_partition(&entry.count, now);
         // Sum as floating point, because clients can commit arbitrarily large offsets and an integer sum could
         // overflow.
-        *offsets += committed(entry).unwrap_or(0) as f64;
+        *offsets += committed_offset(entry).unwrap_or(0) as f64;
     }
-    type Value = fn(&(TotalLag, f64)) -> Option<f64>;
-    let known: Value =
+    type LagValueAccessor = fn(&(TotalLag, f64)) -> Option<f64>;
+    let known: LagValueAccessor =
         |(sum, _)| sum.lag.records.filter(|_| sum.unreachable_partitions == 0).map(|records| records as f64);
-    let offsets: Value = |(_, offsets)| Some(*offsets);
-    let rows: [(&str, Value); 8] = [
+    let offsets: LagValueAccessor = |(_, offsets)| Some(*offsets);
+    let rows: [(&str, LagValueAccessor); 8] = [
         ("kafka_consumergroup_lag_sum", known),
         ("kafka_consumergroup_current_offset_sum", offsets),
         ("kminion_kafka_consumer_group_topic_lag", known),

@@ -7,7 +7,7 @@ use telemetry::{PrometheusWriter, ServiceStatus};
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the process metrics. Writes nothing on a system without `/proc`.
-pub(super) fn write(out: &mut PrometheusWriter) {
+pub(super) fn write_process_metrics(out: &mut PrometheusWriter) {
     let stat = read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = read_to_string("/proc/stat").unwrap_or_default();
     out.write("process_cpu_seconds_total", cpu_seconds(&stat).map(|seconds| ([], seconds)));
@@ -28,19 +28,19 @@ pub(super) fn write_services(services: &[ServiceStatus], out: &mut PrometheusWri
 
 /// Returns the field of `/proc/self/stat` that has the given number in proc(5). The line cannot simply be split on
 /// spaces, because field 2 is the process name and may contain any character.
-fn field(stat: &str, number: usize) -> Option<f64> {
+fn parse_stat_field(stat: &str, number: usize) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(number.checked_sub(3)?)?.trim().parse().ok()
 }
 
 fn cpu_seconds(stat: &str) -> Option<f64> {
-    Some((field(stat, 14)? + field(stat, 15)?) / TICKS_PER_SECOND)
+    Some((parse_stat_field(stat, 14)? + parse_stat_field(stat, 15)?) / TICKS_PER_SECOND)
 }
 
 /// Returns the process start time in seconds since the Unix epoch.
 fn start_time_seconds(stat: &str, boot: &str) -> Option<f64> {
     let booted: f64 = boot.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-    Some(booted + field(stat, 22)? / TICKS_PER_SECOND)
+    Some(booted + parse_stat_field(stat, 22)? / TICKS_PER_SECOND)
 }
 
 fn memory_bytes(status: &str, field: &str) -> Option<u64> {

@@ -21,9 +21,10 @@ const IDENTIFYING_FIELDS: [&str; 10] = [
     "feature",
     "principal_name",
 ];
-const PARTITIONS: [&str; 4] = ["partition_index", "index", "partition", "partition_id"];
+const PARTITION_INDEX_FIELDS: [&str; 4] = ["partition_index", "index", "partition", "partition_id"];
 /// Names of list fields whose contents are not compared. The comparison only checks whether each list is empty.
-const COUNTED: [&str; 6] = ["configs", "supported_features", "finalized_features", "api_keys", "members", "entity"];
+const EMPTINESS_ONLY_FIELDS: [&str; 6] =
+    ["configs", "supported_features", "finalized_features", "api_keys", "members", "entity"];
 /// Groups and topics that exist only as a side effect of other requests. They are removed from responses before
 /// comparison.
 const TRANSIENT_RESOURCES: [&str; 7] =
@@ -69,16 +70,16 @@ fn as_i64(value: &Value) -> Option<i64> {
     }
 }
 
-fn string(value: &Value) -> Option<&str> {
+fn as_str(value: &Value) -> Option<&str> {
     match value {
         Value::Text(text) => Some(text).filter(|text| !text.is_empty()).map(String::as_str),
-        Value::Tuple(name, inner) if name == "Some" => string(inner.first()?),
+        Value::Tuple(name, inner) if name == "Some" => as_str(inner.first()?),
         _ => None,
     }
 }
 
-fn label(fields: &BTreeMap<&str, &Value>, world: &TestResources) -> String {
-    let mut label = IDENTIFYING_FIELDS.iter().find_map(|name| string(fields.get(name)?)).unwrap_or_default().to_owned();
+fn struct_label(fields: &BTreeMap<&str, &Value>, world: &TestResources) -> String {
+    let mut label = IDENTIFYING_FIELDS.iter().find_map(|name| as_str(fields.get(name)?)).unwrap_or_default().to_owned();
     let kind = fields.get("resource_type").and_then(|kind| as_i64(kind)).filter(|_| !label.is_empty());
     label = match kind {
         Some(4) => format!("broker {label}"),
@@ -96,7 +97,7 @@ fn label(fields: &BTreeMap<&str, &Value>, world: &TestResources) -> String {
     if label.is_empty() { "-".to_owned() } else { label }
 }
 
-fn error(code: i64) -> String {
+fn format_error_code(code: i64) -> String {
     let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);
     match code.expect("the error code should be known") {
         ErrorCode::None => "ok".to_owned(),
@@ -104,7 +105,7 @@ fn error(code: i64) -> String {
     }
 }
 
-fn operations(bits: i64) -> String {
+fn format_operations(bits: i64) -> String {
     let names: Vec<_> = Operation::ALL.iter().filter(|one| bits >> one.code() & 1 == 1).map(|one| one.name()).collect();
     if names.is_empty() { "nothing".to_owned() } else { names.join("|") }
 }
@@ -112,36 +113,38 @@ fn operations(bits: i64) -> String {
 fn format_struct(value: &Value, is_top: bool, world: &TestResources) -> String {
     let Value::Struct(all) = value else { return String::new() };
     let fields: BTreeMap<&str, &Value> = all.iter().map(|(name, value)| (name.as_str(), value)).collect();
-    let mut out = if is_top { String::new() } else { label(&fields, world) };
+    let mut out = if is_top { String::new() } else { struct_label(&fields, world) };
     for name in ["error_code", "partition_error_code"] {
         if let Some(code) = fields.get(name).and_then(|code| as_i64(code)) {
-            out += &format!("{}={}", if is_top { "top" } else { "" }, error(code));
+            out += &format!("{}={}", if is_top { "top" } else { "" }, format_error_code(code));
         }
     }
     for (name, value) in all {
         let number = as_i64(value);
         match (name.as_str(), number) {
             (name, Some(bits)) if name.ends_with("authorized_operations") && bits != i64::from(i32::MIN) => {
-                out += &format!(" may:{}", operations(bits));
+                out += &format!(" may:{}", format_operations(bits));
             }
-            ("topic_config_error_code", Some(code)) if code != 0 => out += &format!(" configs:{}", error(code)),
+            ("topic_config_error_code", Some(code)) if code != 0 => {
+                out += &format!(" configs:{}", format_error_code(code))
+            }
             ("committed_offset" | "start_offset", Some(offset)) => out += &format!(" offset:{offset}"),
-            _ => out += &list(name, value, is_top, world),
+            _ => out += &format_list(name, value, is_top, world),
         }
     }
     out
 }
 
 /// Formats a status from a streams group heartbeat.
-fn status(status: &Value) -> String {
+fn format_streams_status(status: &Value) -> String {
     let Value::Struct(fields) = status else { return String::new() };
     let field = |field_name: &str| fields.iter().find(|(name, _)| name == field_name).map(|(_, value)| value);
     let code = field("status_code").and_then(as_i64).expect("a status should have a code");
-    let is_unauthorized = field("status_detail").and_then(string).is_some_and(|text| text.contains("Unauthorized"));
+    let is_unauthorized = field("status_detail").and_then(as_str).is_some_and(|text| text.contains("Unauthorized"));
     format!(" status:{code}{}", if is_unauthorized { ",unauthorized" } else { "" })
 }
 
-fn list(name: &str, value: &Value, is_top: bool, world: &TestResources) -> String {
+fn format_list(name: &str, value: &Value, is_top: bool, world: &TestResources) -> String {
     let elements = match value {
         Value::List(elements) => elements,
         Value::Tuple(some, inner) if some == "Some" => match &inner[..] {
@@ -154,11 +157,11 @@ fn list(name: &str, value: &Value, is_top: bool, world: &TestResources) -> Strin
     if SKIPPED_FIELDS.contains(&name) {
         return String::new();
     }
-    if COUNTED.contains(&name) {
+    if EMPTINESS_ONLY_FIELDS.contains(&name) {
         return format!(" {name}+");
     }
     if name == "status" {
-        return elements.iter().map(status).collect();
+        return elements.iter().map(format_streams_status).collect();
     }
     let mut same: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for element in elements {
@@ -175,7 +178,7 @@ fn list(name: &str, value: &Value, is_top: bool, world: &TestResources) -> Strin
         subjects.iter().map(String::as_str).collect::<Vec<_>>().join(",") + formatted
     };
     let inner = parts.iter().map(format_entry).collect::<Vec<_>>().join(" ");
-    if first.iter().any(|(name, _)| PARTITIONS.contains(&name.as_str())) {
+    if first.iter().any(|(name, _)| PARTITION_INDEX_FIELDS.contains(&name.as_str())) {
         let inner = inner.strip_prefix('-').map_or(inner.as_str(), |inner| inner.trim_start_matches('='));
         return if inner.is_empty() { String::new() } else { format!("[{inner}]") };
     }

@@ -5,7 +5,7 @@
 use super::{notation, share_groups, streams};
 use crate::batches;
 use crate::canonicalize::parse_debug;
-use crate::connection::{ReconnectingConnection, RequestOutcome, body};
+use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::script::Script;
 use protocol::messages::add_partitions_to_txn_request as adding;
 use protocol::messages::alter_user_scram_credentials_request::{
@@ -48,9 +48,9 @@ pub(super) const APIS_TESTED_ELSEWHERE: [&str; 4] =
     ["CreateDelegationToken", "RenewDelegationToken", "ExpireDelegationToken", "DescribeDelegationToken"];
 
 const TOPICS: [&str; 4] = ["own", "own.missing", "other", "other.missing"];
-const IDS: [&str; 3] = ["own", "other", "unknown"];
+const TOPICS_REQUESTED_BY_ID: [&str; 3] = ["own", "other", "unknown"];
 const OWN_AND_OTHER: [&str; 2] = ["own", "other"];
-const UNKNOWN: Uuid = Uuid(77 << 64 | 77);
+const UNKNOWN_TOPIC_ID: Uuid = Uuid(77 << 64 | 77);
 
 /// Shorthand for `Default::default`.
 fn default<T: Default>() -> T {
@@ -72,7 +72,8 @@ pub(super) struct TestResources {
 impl TestResources {
     /// Creates the topics, groups with offsets, transactions, and a permanent group member.
     pub(super) fn create(admin: &mut Script) -> TestResources {
-        let ids = ["own", "other", "own.log"].map(|name| (name, admin.topic(name, 1, &[]))).into_iter().collect();
+        let ids =
+            ["own", "other", "own.log"].map(|name| (name, admin.create_topic(name, 1, &[]))).into_iter().collect();
         let mut world = TestResources { ids, producer: (0, 0), ended_producer_id: 0, member: Uuid(9), version: None };
         for group in ["own", "other", "own.classic"] {
             world.commit(admin, group);
@@ -86,7 +87,7 @@ impl TestResources {
                 _ => {}
             }
         }
-        let request = world.add(&OWN_AND_OTHER);
+        let request = world.add_partitions_to_txn_request(&OWN_AND_OTHER);
         assert!(admin.query(3, &request, |response| response.results_by_topic_v3_and_below.len() == 2));
         let (producer_id, producer_epoch) = world.producer;
         let request = AddOffsetsToTxnRequest {
@@ -98,7 +99,7 @@ impl TestResources {
         };
         assert_eq!(admin.query(4, &request, |response| response.error_code), 0);
         assert_eq!(admin.query(6, &world.txn_offset_commit_request(&["own"]), |response| response.topics.len()), 1);
-        for (group, member) in [("own.consumer", "stay".to_owned()), ("own.consumer2", world.member())] {
+        for (group, member) in [("own.consumer", "stay".to_owned()), ("own.consumer2", world.temporary_member_id())] {
             let joins = world.join_request(group, Some(&OWN_AND_OTHER), None, &member);
             assert_eq!(admin.query(1, &joins, |response| response.error_code), 0);
         }
@@ -112,17 +113,17 @@ impl TestResources {
         let matches_id = |known: &Uuid| known.to_string() == id;
         match self.ids.iter().find(|(_, known)| matches_id(known)) {
             Some((name, _)) => Some(*name),
-            None if matches_id(&UNKNOWN) => Some("unknown"),
+            None if matches_id(&UNKNOWN_TOPIC_ID) => Some("unknown"),
             None => (!matches_id(&Uuid::ZERO)).then_some("new"),
         }
     }
 
-    pub(super) fn id(&self, name: &str) -> Uuid {
-        self.ids.get(name).copied().unwrap_or(UNKNOWN)
+    pub(super) fn topic_id(&self, name: &str) -> Uuid {
+        self.ids.get(name).copied().unwrap_or(UNKNOWN_TOPIC_ID)
     }
 
     /// Returns the ID of a temporary group member.
-    pub(super) fn member(&self) -> String {
+    pub(super) fn temporary_member_id(&self) -> String {
         self.member.to_string()
     }
 
@@ -135,9 +136,10 @@ impl TestResources {
     {
         let version = self.version.unwrap_or(version);
         match wire.send_and_receive(version, request) {
-            RequestOutcome::Frame(frame) => {
-                notation::format_response(&parse_debug(&format!("{:?}", body::<R>(version, &frame))), self)
-            }
+            RequestOutcome::Frame(frame) => notation::format_response(
+                &parse_debug(&format!("{:?}", decode_response_body::<R>(version, &frame))),
+                self,
+            ),
             RequestOutcome::Closed => "connection closed".to_owned(),
             other => format!("{other:?}"),
         }
@@ -157,7 +159,7 @@ impl TestResources {
         match api.as_str() {
             "DeleteTopics" => {
                 for name in ["own.old", "other.old"] {
-                    self.ids.insert(name, admin.topic(name, 1, &[]));
+                    self.ids.insert(name, admin.create_topic(name, 1, &[]));
                 }
             }
             "DeleteShareGroupOffsets" | "DescribeShareGroupOffsets" => share_groups::reset_offsets(admin),
@@ -180,7 +182,7 @@ impl TestResources {
             admin.query(6, &request, |_| ());
         }
         if api == "StreamsGroupHeartbeat" {
-            streams::remove_members(admin, self.member());
+            streams::remove_members(admin, self.temporary_member_id());
         }
         if api == "DeleteGroups" {
             admin.query(
@@ -192,7 +194,7 @@ impl TestResources {
         if api == "ConsumerGroupHeartbeat" {
             let leaving = ConsumerGroupHeartbeatRequest {
                 group_id: "own.consumer2".into(),
-                member_id: self.member().into(),
+                member_id: self.temporary_member_id().into(),
                 member_epoch: -1,
                 ..default()
             };
@@ -204,14 +206,14 @@ impl TestResources {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset: 0, ..default() }];
         let topic = |name: &&'static str| OffsetCommitRequestTopic {
             name: (*name).into(),
-            topic_id: self.id(name),
+            topic_id: self.topic_id(name),
             partitions: partitions.clone(),
             ..default()
         };
         OffsetCommitRequest { group_id: group.into(), topics: topics.iter().map(topic).collect(), ..default() }
     }
 
-    fn add(&self, topics: &[&'static str]) -> adding::AddPartitionsToTxnRequest<'static> {
+    fn add_partitions_to_txn_request(&self, topics: &[&'static str]) -> adding::AddPartitionsToTxnRequest<'static> {
         adding::AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: "own".into(),
             v3_and_below_producer_id: self.producer.0,
@@ -239,7 +241,7 @@ impl TestResources {
         }
     }
 
-    fn produce(&self, topics: &[&'static str], transactional: bool) -> ProduceRequest<'static> {
+    fn produce_request(&self, topics: &[&'static str], transactional: bool) -> ProduceRequest<'static> {
         let options = BatchOptions {
             producer_id: ProducerId(self.producer.0),
             producer_epoch: ProducerEpoch(self.producer.1),
@@ -251,7 +253,7 @@ impl TestResources {
         let data = PartitionProduceData { records: Records::Bytes(batch.into()), ..default() };
         let topic = |name: &&'static str| TopicProduceData {
             name: (*name).into(),
-            topic_id: self.id(name),
+            topic_id: self.topic_id(name),
             partition_data: vec![data.clone()],
             ..default()
         };
@@ -264,11 +266,11 @@ impl TestResources {
         }
     }
 
-    fn fetch(&self, topics: &[&'static str], replica_id: i32) -> FetchRequest<'static> {
+    fn fetch_request(&self, topics: &[&'static str], replica_id: i32) -> FetchRequest<'static> {
         let partitions = vec![FetchPartition { partition_max_bytes: 1_000, ..default() }];
         let topic = |name: &&'static str| FetchTopic {
             topic: (*name).into(),
-            topic_id: self.id(name),
+            topic_id: self.topic_id(name),
             partitions: partitions.clone(),
             ..default()
         };
@@ -280,16 +282,20 @@ impl TestResources {
         }
     }
 
-    fn metadata(&self, topics: Option<Vec<MetadataRequestTopic<'static>>>) -> MetadataRequest<'static> {
+    fn metadata_request(&self, topics: Option<Vec<MetadataRequestTopic<'static>>>) -> MetadataRequest<'static> {
         // The earliest versions cannot disable auto-creation.
         let allow_auto_topic_creation = self.version.is_some_and(|version| version < 4);
         MetadataRequest { topics, allow_auto_topic_creation, ..default() }
     }
 
-    fn offsets(&self, group: &'static str, topics: Option<&[&'static str]>) -> OffsetFetchRequestGroup<'static> {
+    fn offset_fetch_group(
+        &self,
+        group: &'static str,
+        topics: Option<&[&'static str]>,
+    ) -> OffsetFetchRequestGroup<'static> {
         let topic = |name: &&'static str| OffsetFetchRequestTopics {
             name: (*name).into(),
-            topic_id: self.id(name),
+            topic_id: self.topic_id(name),
             partition_indexes: vec![0],
             ..default()
         };
@@ -304,7 +310,7 @@ impl TestResources {
         let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: 0, ..default() }];
         let topic = |name: &&'static str| TxnOffsetCommitRequestTopic {
             name: (*name).into(),
-            topic_id: self.id(name),
+            topic_id: self.topic_id(name),
             partitions: partitions.clone(),
             ..default()
         };
@@ -356,7 +362,7 @@ fn to_cows<'a>(names: &[&'static str]) -> Vec<Cow<'a, str>> {
 
 const CONFIGS: [(i8, &str, &str); 2] = [(2, "retention.ms", "1000000"), (32, "consumer.session.timeout.ms", "50000")];
 
-fn described(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static> {
+fn describe_configs_request(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static> {
     let resource = |(kind, name): &(i8, &'static str)| DescribeConfigsResource {
         resource_type: *kind,
         resource_name: (*name).into(),
@@ -367,10 +373,10 @@ fn described(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static
 }
 
 /// A resource with one config: resource type, resource name, config name and value.
-type Set = (i8, &'static str, &'static str, &'static str);
+type ResourceConfigEntry = (i8, &'static str, &'static str, &'static str);
 
-fn alter_configs_request(resources: &[Set]) -> alter::AlterConfigsRequest<'static> {
-    let resource = |(kind, name, config, value): &Set| alter::AlterConfigsResource {
+fn alter_configs_request(resources: &[ResourceConfigEntry]) -> alter::AlterConfigsRequest<'static> {
+    let resource = |(kind, name, config, value): &ResourceConfigEntry| alter::AlterConfigsResource {
         resource_type: *kind,
         resource_name: (*name).into(),
         configs: vec![alter::AlterableConfig { name: (*config).into(), value: Some((*value).into()), ..default() }],
@@ -379,8 +385,10 @@ fn alter_configs_request(resources: &[Set]) -> alter::AlterConfigsRequest<'stati
     alter::AlterConfigsRequest { resources: resources.iter().map(resource).collect(), validate_only: true, ..default() }
 }
 
-fn incremental_alter_request(resources: &[Set]) -> incremental::IncrementalAlterConfigsRequest<'static> {
-    let resource = |(kind, name, config, value): &Set| incremental::AlterConfigsResource {
+fn incremental_alter_request(
+    resources: &[ResourceConfigEntry],
+) -> incremental::IncrementalAlterConfigsRequest<'static> {
+    let resource = |(kind, name, config, value): &ResourceConfigEntry| incremental::AlterConfigsResource {
         resource_type: *kind,
         resource_name: (*name).into(),
         configs: vec![incremental::AlterableConfig {
@@ -394,12 +402,12 @@ fn incremental_alter_request(resources: &[Set]) -> incremental::IncrementalAlter
     incremental::IncrementalAlterConfigsRequest { resources, validate_only: true, ..default() }
 }
 
-fn topic_config_changes(at: usize) -> Vec<Set> {
+fn topic_config_changes(at: usize) -> Vec<ResourceConfigEntry> {
     let (kind, config, value) = CONFIGS[at];
     TOPICS.iter().map(|name| (kind, *name, config, value)).collect()
 }
 
-const NODE_CONFIG_CHANGES: [Set; 3] =
+const NODE_CONFIG_CHANGES: [ResourceConfigEntry; 3] =
     [(4, "1", "log.cleaner.threads", "1"), (8, "1", "kafka.x", "WARN"), (16, "own", "interval.ms", "1000")];
 
 fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsRequest<'static> {
@@ -416,34 +424,34 @@ fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsReques
 #[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api.as_str(), version, request.as_str()) {
-        ("Produce", _, "by id") => |w, o| o.send(w, 13, &o.produce(&IDS, false)),
-        ("Produce", _, "by name") => |w, o| o.send(w, 12, &o.produce(&TOPICS, false)),
-        ("Fetch", _, "by id") => |w, o| o.send(w, 18, &o.fetch(&IDS, -1)),
-        ("Fetch", _, "by name") => |w, o| o.send(w, 12, &o.fetch(&TOPICS, -1)),
-        ("Fetch", _, "as a follower") => |w, o| o.send(w, 18, &o.fetch(&IDS, 1)),
+        ("Produce", _, "by id") => |w, o| o.send(w, 13, &o.produce_request(&TOPICS_REQUESTED_BY_ID, false)),
+        ("Produce", _, "by name") => |w, o| o.send(w, 12, &o.produce_request(&TOPICS, false)),
+        ("Fetch", _, "by id") => |w, o| o.send(w, 18, &o.fetch_request(&TOPICS_REQUESTED_BY_ID, -1)),
+        ("Fetch", _, "by name") => |w, o| o.send(w, 12, &o.fetch_request(&TOPICS, -1)),
+        ("Fetch", _, "as a follower") => |w, o| o.send(w, 18, &o.fetch_request(&TOPICS_REQUESTED_BY_ID, 1)),
         ("ListOffsets", _, _) => |w, o| {
             let partitions = vec![ListOffsetsPartition { timestamp: -1, ..default() }];
             let topic = |name: &&'static str| ListOffsetsTopic { name: (*name).into(), partitions: partitions.clone(), ..default() };
             o.send(w, 11, &ListOffsetsRequest { topics: TOPICS.iter().map(topic).collect(), ..default() })
         },
         ("Metadata", _, "by name") => |w, o| {
-            let request = MetadataRequest { include_topic_authorized_operations: true, ..o.metadata(Some(TOPICS.iter().map(topic_by_name).collect())) };
+            let request = MetadataRequest { include_topic_authorized_operations: true, ..o.metadata_request(Some(TOPICS.iter().map(topic_by_name).collect())) };
             o.send(w, 13, &request)
         },
         ("Metadata", _, "by id") => |w, o| {
-            let topic = |name: &&'static str| MetadataRequestTopic { topic_id: o.id(name), name: None, ..default() };
-            o.send(w, 13, &o.metadata(Some(IDS.iter().map(topic).collect())))
+            let topic = |name: &&'static str| MetadataRequestTopic { topic_id: o.topic_id(name), name: None, ..default() };
+            o.send(w, 13, &o.metadata_request(Some(TOPICS_REQUESTED_BY_ID.iter().map(topic).collect())))
         },
-        ("Metadata", _, "all") => |w, o| o.send(w, 13, &o.metadata(None)),
+        ("Metadata", _, "all") => |w, o| o.send(w, 13, &o.metadata_request(None)),
         ("Metadata", _, "new topic, may be made") => |w, o| {
             let topics = ["own.new", "other.new"].iter().map(topic_by_name).collect();
-            let result = o.send(w, 13, &MetadataRequest { allow_auto_topic_creation: true, ..o.metadata(Some(topics)) });
+            let result = o.send(w, 13, &MetadataRequest { allow_auto_topic_creation: true, ..o.metadata_request(Some(topics)) });
             // Kafka reports an auto-created topic as unknown in the first response, whereas Thalweg already includes
             // the topic to save the client a second lookup. Rewrite Thalweg's response to match Kafka's.
             result.replace("#=ok[ok]", "=ok[ok]").replace("=ok[ok]", "=UNKNOWN_TOPIC_OR_PARTITION").replace(".new#", ".new")
         },
         ("Metadata", _, "cluster operations") => |w, o| {
-            o.send(w, 10, &MetadataRequest { include_cluster_authorized_operations: true, ..o.metadata(Some(Vec::new())) })
+            o.send(w, 10, &MetadataRequest { include_cluster_authorized_operations: true, ..o.metadata_request(Some(Vec::new())) })
         },
         ("DescribeTopicPartitions", _, "by name") => |w, o| {
             let topics = TOPICS.iter().map(|name| pages::TopicRequest { name: (*name).into(), ..default() }).collect();
@@ -471,7 +479,7 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
             o.send(w, 6, &DeleteTopicsRequest { topics: topics.into(), timeout_ms: 5_000, ..default() })
         },
         ("DeleteTopics", 6, _) => |w, o| {
-            let topics = ["own.old", "other.old", "unknown"].map(|name| DeleteTopicState { name: None, topic_id: o.id(name), ..default() });
+            let topics = ["own.old", "other.old", "unknown"].map(|name| DeleteTopicState { name: None, topic_id: o.topic_id(name), ..default() });
             o.send(w, 6, &DeleteTopicsRequest { topics: topics.into(), timeout_ms: 5_000, ..default() })
         },
         ("DeleteTopics", _, _) => |w, o| {
@@ -482,9 +490,9 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
             let topic = |name: &&'static str| CreatePartitionsTopic { name: (*name).into(), count: 2, assignments: None, ..default() };
             o.send(w, 3, &CreatePartitionsRequest { topics: TOPICS.iter().map(topic).collect(), timeout_ms: 5_000, validate_only: true, ..default() })
         },
-        ("DescribeConfigs", _, "topics") => |w, o| o.send(w, 4, &described(&TOPICS.map(|name| (2, name)))),
-        ("DescribeConfigs", _, "groups") => |w, o| o.send(w, 4, &described(&TOPICS.map(|name| (32, name)))),
-        ("DescribeConfigs", _, _) => |w, o| o.send(w, 4, &described(&[(4, "1"), (8, "1"), (16, "own")])),
+        ("DescribeConfigs", _, "topics") => |w, o| o.send(w, 4, &describe_configs_request(&TOPICS.map(|name| (2, name)))),
+        ("DescribeConfigs", _, "groups") => |w, o| o.send(w, 4, &describe_configs_request(&TOPICS.map(|name| (32, name)))),
+        ("DescribeConfigs", _, _) => |w, o| o.send(w, 4, &describe_configs_request(&[(4, "1"), (8, "1"), (16, "own")])),
         ("AlterConfigs", _, "topics") => |w, o| o.send(w, 2, &alter_configs_request(&topic_config_changes(0))),
         ("AlterConfigs", _, "groups") => |w, o| o.send(w, 2, &alter_configs_request(&topic_config_changes(1))),
         ("AlterConfigs", _, _) => |w, o| o.send(w, 2, &alter_configs_request(&[NODE_CONFIG_CHANGES[0], NODE_CONFIG_CHANGES[2]])),
@@ -495,22 +503,22 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         ("FindCoordinator", 6, "groups") => |w, o| o.send(w, 6, &FindCoordinatorRequest { coordinator_keys: to_cows(&OWN_AND_OTHER), ..default() }),
         ("FindCoordinator", 6, "transactions") => |w, o| o.send(w, 6, &FindCoordinatorRequest { key_type: 1, coordinator_keys: to_cows(&OWN_AND_OTHER), ..default() }),
         ("FindCoordinator", 6, "share partitions") => |w, o| {
-            let key = format!("own:{}:0", o.id("own"));
+            let key = format!("own:{}:0", o.topic_id("own"));
             let result = o.send(w, 6, &FindCoordinatorRequest { key_type: 2, coordinator_keys: vec![key.clone().into()], ..default() });
             result.replace(&key, "own:ID:0")
         },
         ("FindCoordinator", 3, _) => |w, o| o.send(w, 3, &FindCoordinatorRequest { key: "own".into(), ..default() }),
-        ("OffsetCommit", 10, _) => |w, o| o.send(w, 10, &o.offset_commit_request("own", &IDS)),
+        ("OffsetCommit", 10, _) => |w, o| o.send(w, 10, &o.offset_commit_request("own", &TOPICS_REQUESTED_BY_ID)),
         ("OffsetCommit", _, _) => |w, o| o.send(w, 9, &o.offset_commit_request("own", &TOPICS)),
         ("OffsetFetch", 10, "by id") => |w, o| {
-            let groups = vec![o.offsets("own", Some(&IDS)), o.offsets("other", Some(&["own"]))];
+            let groups = vec![o.offset_fetch_group("own", Some(&TOPICS_REQUESTED_BY_ID)), o.offset_fetch_group("other", Some(&["own"]))];
             o.send(w, 10, &OffsetFetchRequest { groups, ..default() })
         },
         ("OffsetFetch", 9, _) => |w, o| {
-            let groups = vec![o.offsets("own", Some(&TOPICS)), o.offsets("other", Some(&["own"]))];
+            let groups = vec![o.offset_fetch_group("own", Some(&TOPICS)), o.offset_fetch_group("other", Some(&["own"]))];
             o.send(w, 9, &OffsetFetchRequest { groups, ..default() })
         },
-        ("OffsetFetch", 10, _) => |w, o| o.send(w, 10, &OffsetFetchRequest { groups: vec![o.offsets("own", None)], ..default() }),
+        ("OffsetFetch", 10, _) => |w, o| o.send(w, 10, &OffsetFetchRequest { groups: vec![o.offset_fetch_group("own", None)], ..default() }),
         ("OffsetFetch", 7, _) => |w, o| o.send(w, 7, &single_group_offset_fetch()),
         ("OffsetFetch", _, _) => |w, o| o.send(w, 1, &single_group_offset_fetch()),
         ("OffsetDelete", _, _) => |w, o| {
@@ -536,14 +544,14 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         ("DescribeGroups", _, _) => |w, o| o.send(w, 5, &DescribeGroupsRequest { groups: to_cows(&TOPICS), include_authorized_operations: true, ..default() }),
         ("ListGroups", _, _) => |w, o| o.send(w, 5, &ListGroupsRequest::default()),
         ("DeleteGroups", _, _) => |w, o| o.send(w, 3, &DeleteGroupsRequest { groups_names: to_cows(&["own.old", "own.missing", "other.old", "other.missing"]), ..default() }),
-        ("ConsumerGroupHeartbeat", _, "join, reads own") => |w, o| o.send(w, 1, &o.join_request("own.consumer2", Some(&["own"]), None, &o.member())),
-        ("ConsumerGroupHeartbeat", _, "join, reads own, other") => |w, o| o.send(w, 1, &o.join_request("own.consumer2", Some(&OWN_AND_OTHER), None, &o.member())),
-        ("ConsumerGroupHeartbeat", _, _) => |w, o| o.send(w, 1, &o.join_request("own.consumer2", None, Some("o.*"), &o.member())),
+        ("ConsumerGroupHeartbeat", _, "join, reads own") => |w, o| o.send(w, 1, &o.join_request("own.consumer2", Some(&["own"]), None, &o.temporary_member_id())),
+        ("ConsumerGroupHeartbeat", _, "join, reads own, other") => |w, o| o.send(w, 1, &o.join_request("own.consumer2", Some(&OWN_AND_OTHER), None, &o.temporary_member_id())),
+        ("ConsumerGroupHeartbeat", _, _) => |w, o| o.send(w, 1, &o.join_request("own.consumer2", None, Some("o.*"), &o.temporary_member_id())),
         ("ConsumerGroupDescribe", _, _) => |w, o| o.send(w, 1, &ConsumerGroupDescribeRequest { group_ids: to_cows(&["own.consumer", "own.missing", "other"]), include_authorized_operations: true, ..default() }),
         ("InitProducerId", _, "no transaction") => |w, o| o.send(w, 5, &InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..default() }),
         ("InitProducerId", _, _) => |w, o| o.send(w, 5, &InitProducerIdRequest { transactional_id: Some("own.init".into()), transaction_timeout_ms: 60_000, ..default() }),
-        ("AddPartitionsToTxn", 3, "") => |w, o| o.send(w, 3, &o.add(&TOPICS)),
-        ("AddPartitionsToTxn", 3, _) => |w, o| o.send(w, 3, &o.add(&OWN_AND_OTHER)),
+        ("AddPartitionsToTxn", 3, "") => |w, o| o.send(w, 3, &o.add_partitions_to_txn_request(&TOPICS)),
+        ("AddPartitionsToTxn", 3, _) => |w, o| o.send(w, 3, &o.add_partitions_to_txn_request(&OWN_AND_OTHER)),
         ("AddPartitionsToTxn", _, _) => |w, o| {
             let transaction = adding::AddPartitionsToTxnTransaction { transactional_id: "own".into(), producer_id: o.producer.0, producer_epoch: o.producer.1, topics: add_partitions_topics(&OWN_AND_OTHER), ..default() };
             o.send(w, 5, &adding::AddPartitionsToTxnRequest { transactions: vec![transaction], ..default() })
@@ -551,7 +559,7 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         ("AddOffsetsToTxn", _, _) => |w, o| o.send(w, 4, &AddOffsetsToTxnRequest {
             transactional_id: "own".into(), producer_id: o.producer.0, producer_epoch: o.producer.1, group_id: "own.txn".into(), ..default()
         }),
-        ("TxnOffsetCommit", 6, _) => |w, o| o.send(w, 6, &o.txn_offset_commit_request(&IDS)),
+        ("TxnOffsetCommit", 6, _) => |w, o| o.send(w, 6, &o.txn_offset_commit_request(&TOPICS_REQUESTED_BY_ID)),
         ("TxnOffsetCommit", _, _) => |w, o| o.send(w, 5, &o.txn_offset_commit_request(&TOPICS)),
         ("EndTxn", _, _) => |w, o| o.send(w, 5, &EndTxnRequest { transactional_id: "own.ended".into(), producer_id: o.ended_producer_id, producer_epoch: 0, committed: true, ..default() }),
         ("DescribeTransactions", _, _) => |w, o| o.send(w, 0, &DescribeTransactionsRequest { transactional_ids: to_cows(&["own", "own.missing", "other"]), ..default() }),
@@ -615,10 +623,10 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         ("UnregisterController", _, _) => |w, o| o.send(w, 0, &UnregisterControllerRequest { controller_id: 99, ..default() }),
         ("AddRaftVoter", _, _) => |w, o| {
             let listener = voters::Listener { name: "CONTROLLER".into(), host: "localhost".into(), port: 9, ..default() };
-            let request = voters::AddRaftVoterRequest { cluster_id: Some("nocluster".into()), timeout_ms: 5_000, voter_id: 99, voter_directory_id: UNKNOWN, listeners: vec![listener], ..default() };
+            let request = voters::AddRaftVoterRequest { cluster_id: Some("nocluster".into()), timeout_ms: 5_000, voter_id: 99, voter_directory_id: UNKNOWN_TOPIC_ID, listeners: vec![listener], ..default() };
             o.send(w, 1, &request)
         },
-        ("RemoveRaftVoter", _, _) => |w, o| o.send(w, 0, &RemoveRaftVoterRequest { cluster_id: Some("nocluster".into()), voter_id: 99, voter_directory_id: UNKNOWN, ..default() }),
+        ("RemoveRaftVoter", _, _) => |w, o| o.send(w, 0, &RemoveRaftVoterRequest { cluster_id: Some("nocluster".into()), voter_id: 99, voter_directory_id: UNKNOWN_TOPIC_ID, ..default() }),
         ("GetTelemetrySubscriptions", _, _) => |w, o| o.send(w, 0, &GetTelemetrySubscriptionsRequest::default()),
         ("PushTelemetry", _, _) => |w, o| o.send(w, 0, &PushTelemetryRequest { client_instance_id: o.member, metrics: Cow::Borrowed(b"x"), ..default() }),
         ("ApiVersions", _, _) => |w, o| {

@@ -73,7 +73,8 @@ fn alter_offsets_request(topics: &[&'static str]) -> alter::AlterShareGroupOffse
 }
 
 fn share_fetch_request(world: &TestResources) -> fetch::ShareFetchRequest<'static> {
-    let topic = |name: &&str| fetch::FetchTopic { topic_id: world.id(name), partitions: vec![default()], ..default() };
+    let topic =
+        |name: &&str| fetch::FetchTopic { topic_id: world.topic_id(name), partitions: vec![default()], ..default() };
     fetch::ShareFetchRequest {
         group_id: Some("own.share2".into()),
         member_id: Some("taker".into()),
@@ -113,7 +114,7 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
             o.send(w, 2, &share_fetch_request(o));
             let batch = acknowledge::AcknowledgementBatch { first_offset: 1 << 40, last_offset: 1 << 40, acknowledge_types: vec![1], ..default() };
             let partition = acknowledge::AcknowledgePartition { acknowledgement_batches: vec![batch], ..default() };
-            let topic = |name: &&str| acknowledge::AcknowledgeTopic { topic_id: o.id(name), partitions: vec![partition.clone()], ..default() };
+            let topic = |name: &&str| acknowledge::AcknowledgeTopic { topic_id: o.topic_id(name), partitions: vec![partition.clone()], ..default() };
             let (group_id, member_id) = (Some("own.share2".into()), Some("taker".into()));
             let result = o.send(w, 2, &acknowledge::ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: 1, topics: OWN_AND_OTHER.iter().map(topic).collect(), ..default() });
             // Treat these two errors as equal. Which one occurs depends on the records that are in flight, not on ACLs.
@@ -132,27 +133,27 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
         },
         ("InitializeShareGroupState", _) => |w, o| {
             use m::initialize_share_group_state_request as r;
-            let topic = r::InitializeStateData { topic_id: o.id("own"), partitions: vec![default()], ..default() };
+            let topic = r::InitializeStateData { topic_id: o.topic_id("own"), partitions: vec![default()], ..default() };
             o.send(w, 0, &r::InitializeShareGroupStateRequest { group_id: "own".into(), topics: vec![topic], ..default() })
         },
         ("ReadShareGroupState", _) => |w, o| {
             use m::read_share_group_state_request as r;
-            let topic = r::ReadStateData { topic_id: o.id("own"), partitions: vec![default()], ..default() };
+            let topic = r::ReadStateData { topic_id: o.topic_id("own"), partitions: vec![default()], ..default() };
             o.send(w, 0, &r::ReadShareGroupStateRequest { group_id: "own".into(), topics: vec![topic], ..default() })
         },
         ("WriteShareGroupState", _) => |w, o| {
             use m::write_share_group_state_request as r;
-            let topic = r::WriteStateData { topic_id: o.id("own"), partitions: vec![default()], ..default() };
+            let topic = r::WriteStateData { topic_id: o.topic_id("own"), partitions: vec![default()], ..default() };
             o.send(w, 1, &r::WriteShareGroupStateRequest { group_id: "own".into(), topics: vec![topic], ..default() })
         },
         ("ReadShareGroupStateSummary", _) => |w, o| {
             use m::read_share_group_state_summary_request as r;
-            let topic = r::ReadStateSummaryData { topic_id: o.id("own"), partitions: vec![default()], ..default() };
+            let topic = r::ReadStateSummaryData { topic_id: o.topic_id("own"), partitions: vec![default()], ..default() };
             o.send(w, 1, &r::ReadShareGroupStateSummaryRequest { group_id: "own".into(), topics: vec![topic], ..default() })
         },
         ("DeleteShareGroupState", _) => |w, o| {
             use m::delete_share_group_state_request as r;
-            let topic = r::DeleteStateData { topic_id: o.id("own"), partitions: vec![default()], ..default() };
+            let topic = r::DeleteStateData { topic_id: o.topic_id("own"), partitions: vec![default()], ..default() };
             o.send(w, 0, &r::DeleteShareGroupStateRequest { group_id: "own".into(), topics: vec![topic], ..default() })
         },
         _ => return None,

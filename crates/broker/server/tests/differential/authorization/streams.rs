@@ -65,10 +65,10 @@ pub(super) fn remove_members(admin: &mut Script, member: String) {
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {
         ("StreamsGroupHeartbeat", "join, changelog topic is there") => {
-            |w, o| o.send(w, 1, &join_request("own.streams2", o.member(), &["own"], &["own.log"]))
+            |w, o| o.send(w, 1, &join_request("own.streams2", o.temporary_member_id(), &["own"], &["own.log"]))
         }
         ("StreamsGroupHeartbeat", _) => {
-            |w, o| o.send(w, 1, &join_request("own.streams3", o.member(), &["own"], &["own.new"]))
+            |w, o| o.send(w, 1, &join_request("own.streams3", o.temporary_member_id(), &["own"], &["own.new"]))
         }
         ("StreamsGroupDescribe", _) => |w, o| {
             let group_ids = ["own.streams", "own.missing", "other"].map(Into::into).into();

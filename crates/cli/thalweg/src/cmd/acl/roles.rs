@@ -141,15 +141,15 @@ pub(super) fn print_roles(format: Format) -> Result<(), Failure> {
         role.permissions.iter().map(format_entry).collect::<Vec<_>>().join(" ")
     };
     if format == Format::Json {
-        return ROLES
-            .iter()
-            .try_for_each(|role| output::json(&json!({ "role": role.name, "permissions": format_permissions(role) })));
+        return ROLES.iter().try_for_each(|role| {
+            output::print_json_line(&json!({ "role": role.name, "permissions": format_permissions(role) }))
+        });
     }
     let rows: Vec<Vec<String>> = ROLES
         .iter()
         .map(|role| vec![role.name.to_owned(), role.description.to_owned(), format_permissions(role)])
         .collect();
-    output::table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
+    output::print_table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use client::Admin;
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};
 
-pub(super) async fn explain(
+pub(super) async fn explain_authorization(
     admin: &Admin,
     principal: &str,
     permission: PermissionArg,
@@ -30,7 +30,7 @@ pub(super) async fn explain(
             let action = Action { principal, host, operation, resource: Resource { resource_type, name: &name } };
             let decision = authorizer.authorize(&action);
             if format == Format::Json {
-                output::json(&json!({
+                output::print_json_line(&json!({
                     "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),
                     "allowed": decision.is_allowed, "reason": decision.reason.to_string(),
                 }))?;

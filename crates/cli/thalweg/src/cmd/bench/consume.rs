@@ -55,7 +55,7 @@ pub(super) async fn run(
         }
     }
     let elapsed = started.elapsed();
-    progress.end();
+    progress.finish();
     Ok(BenchResult {
         records: progress.records,
         bytes: progress.bytes,

@@ -7,7 +7,7 @@ use tokio::time::Duration;
 const BUCKETS_PER_POWER_OF_TWO: usize = 64;
 /// Latencies below this value have one bucket per microsecond.
 const EXACT_BELOW_US: usize = 2 * BUCKETS_PER_POWER_OF_TWO;
-const POWERS_OF_TWO: usize = 57;
+const POWER_OF_TWO_RANGE_COUNT: usize = 57;
 
 /// Histogram of latencies in microseconds.
 pub(super) struct LatencyHistogram {
@@ -20,7 +20,7 @@ pub(super) struct LatencyHistogram {
 impl LatencyHistogram {
     pub(super) fn new() -> LatencyHistogram {
         LatencyHistogram {
-            counts: vec![0; EXACT_BELOW_US + POWERS_OF_TWO * BUCKETS_PER_POWER_OF_TWO],
+            counts: vec![0; EXACT_BELOW_US + POWER_OF_TWO_RANGE_COUNT * BUCKETS_PER_POWER_OF_TWO],
             count: 0,
             sum_us: 0,
             max_us: 0,

@@ -12,7 +12,7 @@ use types::SeededRng;
 /// start.
 const RANDOM_TEXT_BYTES: usize = 64 * 1024;
 
-pub(super) struct Load<'a> {
+pub(super) struct ProduceWorkload<'a> {
     pub(super) topic: &'a str,
     pub(super) records: u64,
     /// Size of each value in bytes.
@@ -33,7 +33,11 @@ pub(super) fn random_letters(size: usize) -> Vec<u8> {
     (0..size + RANDOM_TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()
 }
 
-pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOptions) -> Result<BenchResult, Failure> {
+pub(super) async fn run(
+    client: Client,
+    load: &ProduceWorkload<'_>,
+    options: ProducerOptions,
+) -> Result<BenchResult, Failure> {
     let yield_bytes = options.batch_bytes;
     let producer = Producer::new(client, options).await?;
     let text = random_letters(load.size);
@@ -67,7 +71,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
     }
     producer.flush().await?;
     let elapsed = started.elapsed();
-    progress.end();
+    progress.finish();
     record_completed(&mut in_flight, &mut latencies)?;
     let bytes = load.records * load.size as u64;
     Ok(BenchResult { records: load.records, bytes, elapsed, latencies, latency_label: "latency" })

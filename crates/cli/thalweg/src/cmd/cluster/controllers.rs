@@ -6,7 +6,7 @@ use client::{Admin, ControllerEndpoint, QuorumReplica};
 use serde_json::json;
 
 /// Promotes a controller to a voter. It must already be running and replicating the metadata log.
-pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
+pub(super) async fn add_controller(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     if quorum.voters.iter().any(|voter| voter.node_id == node) {
         return Err(Failure::msg(format!("controller {node} is already a voter")));
@@ -37,7 +37,7 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
 }
 
 /// Removes a voter from the quorum. If it is running, it keeps replicating the metadata log.
-pub(super) async fn remove(admin: &Admin, node: i32, format: Format) -> Result<(), Failure> {
+pub(super) async fn remove_controller(admin: &Admin, node: i32, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let Some(controller) = quorum.voters.iter().find(|voter| voter.node_id == node) else {
         let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.node_id.to_string()).collect();
@@ -50,7 +50,9 @@ pub(super) async fn remove(admin: &Admin, node: i32, format: Format) -> Result<(
 fn print_voter_change(controller: &QuorumReplica, action: &str, format: Format) -> Result<(), Failure> {
     let (node, directory) = (controller.node_id, controller.directory_id.to_string());
     match format {
-        Format::Json => output::json(&json!({"controller": node, "directory_id": directory, "outcome": action})),
+        Format::Json => {
+            output::print_json_line(&json!({"controller": node, "directory_id": directory, "outcome": action}))
+        }
         Format::Text => output::print_line(format_args!("controller {node} {action}")),
     }
 }

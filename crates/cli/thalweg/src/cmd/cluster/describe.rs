@@ -22,7 +22,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
         health,
     };
     match format {
-        Format::Json => output::json(&described.to_json()),
+        Format::Json => output::print_json_line(&described.to_json()),
         Format::Text => described.print(),
     }
 }
@@ -45,7 +45,7 @@ struct ClusterOverview {
 }
 
 /// A broker, a member of the metadata quorum, or both.
-struct Node {
+struct NodeOverview {
     id: i32,
     /// The node's roles. `controller` means a voter. An `observer` replicates the metadata log but is neither a voter
     /// nor a broker.
@@ -61,25 +61,25 @@ struct Node {
 
 impl ClusterOverview {
     /// Returns all nodes, sorted by ID.
-    fn nodes(&self) -> Vec<Node> {
+    fn nodes(&self) -> Vec<NodeOverview> {
         let brokers = self.cluster.brokers.iter().map(|(node, _)| node.id);
-        let ids: BTreeSet<i32> = brokers.chain(self.members().map(|replica| replica.node_id)).collect();
+        let ids: BTreeSet<i32> = brokers.chain(self.quorum_members().map(|replica| replica.node_id)).collect();
         ids.into_iter().map(|id| self.node(id)).collect()
     }
 
     /// Returns the quorum's voters followed by its observers.
-    fn members(&self) -> impl Iterator<Item = &QuorumReplica> {
+    fn quorum_members(&self) -> impl Iterator<Item = &QuorumReplica> {
         self.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
     }
 
-    fn node(&self, id: i32) -> Node {
+    fn node(&self, id: i32) -> NodeOverview {
         let quorum = self.quorum.as_ref();
         let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);
         let votes = quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
-        let replica_state = self.members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
+        let replica_state = self.quorum_members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
         let endpoint = quorum.and_then(|quorum| quorum.controllers.get(&id)?.first());
         let endpoint = endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
-        Node {
+        NodeOverview {
             id,
             roles: match (broker.is_some(), votes) {
                 (true, true) => vec!["broker", "controller"],
@@ -106,7 +106,7 @@ impl ClusterOverview {
             "brokers": self.cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
             "quorum": self.quorum.as_ref().map(quorum_to_json),
             "features": self.features.iter().map(feature_to_json).collect::<Vec<_>>(),
-            "nodes": self.nodes().iter().map(Node::to_json).collect::<Vec<_>>(),
+            "nodes": self.nodes().iter().map(NodeOverview::to_json).collect::<Vec<_>>(),
             "under_replicated": self.health.as_ref().map(under_replicated_to_json),
         })
     }
@@ -115,10 +115,10 @@ impl ClusterOverview {
         output::print_line(format_args!(
             "cluster {}, {}",
             self.cluster.cluster_id,
-            output::plural(self.cluster.brokers.len(), "broker")
+            output::format_count(self.cluster.brokers.len(), "broker")
         ))?;
-        let rows: Vec<_> = self.nodes().iter().map(Node::row).collect();
-        output::table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
+        let rows: Vec<_> = self.nodes().iter().map(NodeOverview::to_table_row).collect();
+        output::print_table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
         output::print_line("")?;
         self.quorum.iter().try_for_each(print_quorum)?;
         let leaderless = HealthProblem::no_active_controller();
@@ -135,11 +135,11 @@ impl ClusterOverview {
             return Ok(());
         }
         output::print_line("")?;
-        output::table(&FEATURE_HEADINGS, &self.features.iter().map(feature_row).collect::<Vec<_>>())
+        output::print_table(&FEATURE_HEADINGS, &self.features.iter().map(feature_row).collect::<Vec<_>>())
     }
 }
 
-impl Node {
+impl NodeOverview {
     fn to_json(&self) -> Value {
         json!({
             "id": self.id, "roles": self.roles, "address": self.address, "rack": self.rack,
@@ -148,7 +148,7 @@ impl Node {
         })
     }
 
-    fn row(&self) -> Vec<String> {
+    fn to_table_row(&self) -> Vec<String> {
         let states = [self.is_active_controller.then_some("active controller"), self.is_fenced.then_some("fenced")];
         vec![
             self.id.to_string(),
@@ -186,14 +186,14 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
 
 /// Returns the health problems that concern partitions, including partitions without a leader. They are recognized by
 /// their subject, which has the form `TOPIC-NUMBER`.
-fn under_replicated(health: &ClusterHealth) -> Vec<&HealthProblem> {
+fn partition_problems(health: &ClusterHealth) -> Vec<&HealthProblem> {
     let is_partition =
         |subject: &str| subject.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
     health.problems.iter().filter(|problem| is_partition(&problem.subject)).collect()
 }
 
 fn under_replicated_to_json(health: &ClusterHealth) -> Value {
-    let faults = under_replicated(health);
+    let faults = partition_problems(health);
     let to_json =
         |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});
     let listed: Vec<_> = faults.iter().take(MAX_LISTED_PARTITIONS).map(to_json).collect();
@@ -203,7 +203,7 @@ fn under_replicated_to_json(health: &ClusterHealth) -> Value {
 /// Prints under-replicated partitions. Brokers omit topics that the user may not describe, so the summary states how
 /// many partitions were visible.
 fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
-    let faults = under_replicated(health);
+    let faults = partition_problems(health);
     output::print_line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;
     if faults.is_empty() {
         return Ok(());
@@ -213,7 +213,7 @@ fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
         .take(MAX_LISTED_PARTITIONS)
         .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
         .collect();
-    output::table(&["PARTITION", "REASON"], &rows)?;
+    output::print_table(&["PARTITION", "REASON"], &rows)?;
     match faults.len() - rows.len() {
         0 => Ok(()),
         more => output::print_line(format_args!(

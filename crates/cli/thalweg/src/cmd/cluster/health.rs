@@ -13,15 +13,18 @@ pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 /// caught up.
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
-    let summary =
-        [output::plural(brokers, "broker"), output::plural(topics, "topic"), output::plural(partitions, "partition")]
-            .join(", ");
+    let summary = [
+        output::format_count(brokers, "broker"),
+        output::format_count(topics, "topic"),
+        output::format_count(partitions, "partition"),
+    ]
+    .join(", ");
     if format == Format::Json {
         let problems_json: Vec<_> = problems
             .iter()
             .map(|problem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix}))
             .collect();
-        output::json(
+        output::print_json_line(
             &json!({"healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions, "problems": problems_json}),
         )?;
     } else if problems.is_empty() {
@@ -32,7 +35,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
             .take(MAX_LISTED_PARTITIONS)
             .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
             .collect();
-        output::table(&["RESOURCE", "REASON"], &rows)?;
+        output::print_table(&["RESOURCE", "REASON"], &rows)?;
     }
     match problems.len() {
         0 => Ok(()),

@@ -2,7 +2,7 @@
 
 use crate::names;
 use cli_common::options::Format;
-use cli_common::output::{self, Failure, size};
+use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi};
 use metadata::{METADATA_VERSION, MetadataVersion};
@@ -16,12 +16,12 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     for broker in &brokers {
         for dir in admin.describe_log_dirs(*broker).await? {
             if format == Format::Json {
-                output::json(&log_dir_to_json(*broker, &dir))?;
+                output::print_json_line(&log_dir_to_json(*broker, &dir))?;
                 continue;
             }
             dirs.push(log_dir_row(*broker, &dir));
             rows.extend(dir.replicas.iter().map(|one| {
-                let bytes = size(one.size_bytes.unsigned_abs());
+                let bytes = format_bytes(one.size_bytes.unsigned_abs());
                 vec![
                     broker.to_string(),
                     one.topic.clone(),
@@ -35,11 +35,11 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     if format == Format::Json {
         return Ok(());
     }
-    output::table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "REPLICA SIZE", "FREE", "TOTAL"], &dirs)?;
+    output::print_table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "REPLICA SIZE", "FREE", "TOTAL"], &dirs)?;
     if replicas {
         output::print_line("")?;
         rows.sort();
-        output::table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"], &rows)?;
+        output::print_table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"], &rows)?;
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
 /// Returns the `named` brokers, or all unfenced brokers if none are named. Fails if a named broker is fenced, because
 /// it cannot be queried.
 fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
-    names::brokers(cluster, named)?;
+    names::check_brokers_exist(cluster, named)?;
     let mut serving = Vec::new();
     for (node, is_fenced) in cluster.brokers.iter().filter(|(node, _)| named.is_empty() || named.contains(&node.id)) {
         match (is_fenced, named.is_empty()) {
@@ -78,7 +78,7 @@ fn log_dir_to_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
 }
 
 fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
-    let bytes = |bytes: i64| u64::try_from(bytes).map_or("-".to_owned(), size);
+    let bytes = |bytes: i64| u64::try_from(bytes).map_or("-".to_owned(), format_bytes);
     let total = dir.replicas.iter().map(|replica| replica.size_bytes).sum();
     vec![
         broker.to_string(),
@@ -92,7 +92,7 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
 }
 
 /// Runs `thalweg cluster quorum`.
-pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure> {
+pub(super) async fn print_quorum_status(admin: &Admin, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
     let observers = quorum.observers.iter().map(|replica| (replica, "observer"));
@@ -105,7 +105,7 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
                 "last_caught_up_ms": replica.last_caught_up_ms,
             })
         };
-        return output::json(&json!({
+        return output::print_json_line(&json!({
             "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
             "replicas": replicas.iter().map(replica).collect::<Vec<_>>(),
         }));
@@ -128,7 +128,7 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
         ]
     };
     let rows: Vec<_> = replicas.iter().map(row).collect();
-    output::table(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP"], &rows)
+    output::print_table(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP"], &rows)
 }
 
 /// Returns how many offsets a quorum replica is behind the leader.
@@ -148,14 +148,14 @@ pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Fa
     for (apis, brokers) in &brokers_by_apis {
         if format == Format::Json {
             let api = |api: &SupportedApi| json!({"key": api.key, "name": api.name, "oldest": api.min_version, "newest": api.max_version});
-            output::json(&json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}))?;
+            output::print_json_line(&json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}))?;
             continue;
         }
         output::print_line(format_args!("broker {}", output::format_ranges(brokers)))?;
         let row = |api: &SupportedApi| {
             vec![api.name.to_owned(), api.key.to_string(), api.min_version.to_string(), api.max_version.to_string()]
         };
-        output::table(&["API", "KEY", "OLDEST", "NEWEST"], &apis.iter().map(row).collect::<Vec<_>>())?;
+        output::print_table(&["API", "KEY", "OLDEST", "NEWEST"], &apis.iter().map(row).collect::<Vec<_>>())?;
     }
     Ok(())
 }
@@ -169,13 +169,20 @@ pub(super) struct FeatureChange {
 }
 
 /// Runs `thalweg cluster features`: shows the feature levels, or applies the requested change.
-pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Format) -> Result<(), Failure> {
+pub(super) async fn show_or_update_features(
+    admin: &Admin,
+    change: FeatureChange,
+    format: Format,
+) -> Result<(), Failure> {
     let known = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
         if format == Format::Json {
-            return known.iter().try_for_each(|feature| output::json(&super::feature_to_json(feature)));
+            return known.iter().try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
         }
-        return output::table(&super::FEATURE_HEADINGS, &known.iter().map(super::feature_row).collect::<Vec<_>>());
+        return output::print_table(
+            &super::FEATURE_HEADINGS,
+            &known.iter().map(super::feature_row).collect::<Vec<_>>(),
+        );
     }
     let release = change.release.into_iter().flat_map(|release| {
         let metadata_level = std::iter::once((METADATA_VERSION, release.level()));
@@ -192,13 +199,13 @@ pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Forma
     let levels: BTreeMap<String, i16> = release.filter(moves).chain(change.set.iter().cloned()).collect();
     if levels.is_empty() {
         return match format {
-            Format::Json => output::json(&json!({"changed": {}})),
+            Format::Json => output::print_json_line(&json!({"changed": {}})),
             Format::Text => output::print_line("all features are already at the requested level"),
         };
     }
     admin.update_features(&levels, change.downgrade, change.dry_run).await?;
     if format == Format::Json {
-        return output::json(&json!({"changed": levels, "dry_run": change.dry_run}));
+        return output::print_json_line(&json!({"changed": levels, "dry_run": change.dry_run}));
     }
     let verb = if change.dry_run { "can be set to" } else { "is" };
     levels.iter().try_for_each(|(name, level)| output::print_line(format_args!("{name} {verb} {level}")))

@@ -19,7 +19,12 @@ pub(super) enum ReassignmentGoal {
 }
 
 /// Shows the plan, and executes it if `execute` is set.
-pub(super) async fn plan(admin: &Admin, aim: &ReassignmentGoal, execute: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn plan_reassignment(
+    admin: &Admin,
+    aim: &ReassignmentGoal,
+    execute: bool,
+    format: Format,
+) -> Result<(), Failure> {
     let (assignments, brokers) = admin.replica_assignments().await?;
     let named = match aim {
         // Do not require the drained broker to be registered if it still has replicas, because a broker can be
@@ -29,7 +34,7 @@ pub(super) async fn plan(admin: &Admin, aim: &ReassignmentGoal, execute: bool, f
         ReassignmentGoal::Balance => &[],
         ReassignmentGoal::Assign { replicas, .. } => replicas.as_slice(),
     };
-    names::brokers(&admin.describe_cluster().await?, named)?;
+    names::check_brokers_exist(&admin.describe_cluster().await?, named)?;
     let moves = match aim {
         ReassignmentGoal::Drain(node) => plan_drain(&assignments, &brokers, *node).map_err(Failure::msg)?,
         ReassignmentGoal::Balance => plan_balance(&assignments, &brokers),
@@ -76,7 +81,9 @@ fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failu
     if format == Format::Json {
         return moves.iter().try_for_each(|one| {
             let ReplicaAssignment { topic, partition, replicas } = &one.current;
-            output::json(&json!({"topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas}))
+            output::print_json_line(
+                &json!({"topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas}),
+            )
         });
     }
     if moves.is_empty() {
@@ -94,7 +101,7 @@ fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failu
             cost.to_owned(),
         ]
     };
-    output::table(
+    output::print_table(
         &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS", "COST"],
         &moves.iter().map(row).collect::<Vec<_>>(),
     )
@@ -112,7 +119,7 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
     }
     if format == Format::Json {
         return moves.iter().try_for_each(|one| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "topic": one.topic, "partition": one.partition, "replicas": one.replicas, "adding": one.adding, "removing": one.removing,
             }))
         });
@@ -124,11 +131,14 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
     let row = |one: &client::Reassignment| {
         vec![one.topic.clone(), one.partition.to_string(), ids(&one.replicas), ids(&one.adding), ids(&one.removing)]
     };
-    output::table(&["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"], &moves.iter().map(row).collect::<Vec<_>>())
+    output::print_table(
+        &["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"],
+        &moves.iter().map(row).collect::<Vec<_>>(),
+    )
 }
 
 /// Elects leaders for one partition, one topic or all partitions.
-pub(super) async fn elect(
+pub(super) async fn elect_leaders(
     admin: &Admin,
     topic: Option<String>,
     partition: Option<i32>,
@@ -138,7 +148,7 @@ pub(super) async fn elect(
         (None, _) => None,
         (Some(topic), Some(partition)) => Some(vec![(topic, partition)]),
         (Some(topic), None) => {
-            let described = names::topic(admin, &topic).await?;
+            let described = names::find_topic(admin, &topic).await?;
             Some(described.partitions.iter().map(|partition| (topic.clone(), partition.partition)).collect())
         }
     };

@@ -26,7 +26,7 @@ use types::ErrorCode;
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The consumer: standalone or a group member.
-enum Source {
+enum RecordSource {
     Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
@@ -35,7 +35,7 @@ enum Source {
 pub(super) struct ConsumeLoop<'a> {
     client: &'a Client,
     command: &'a ConsumeArgs,
-    source: Source,
+    source: RecordSource,
     isolation: Isolation,
     /// End offset of each partition still being read. `i64::MAX` with `--follow`.
     end_offsets: BTreeMap<TopicPartition, i64>,
@@ -47,18 +47,18 @@ pub(super) struct ConsumeLoop<'a> {
     last_commit_at: Instant,
     remaining_records: u64,
     progress_bar: Progress,
-    out: Vec<u8>,
+    output_buffer: Vec<u8>,
 }
 
 impl<'a> ConsumeLoop<'a> {
     /// Resolves the topics and the start positions.
     pub(super) async fn start(client: &'a Client, command: &'a ConsumeArgs) -> Result<ConsumeLoop<'a>, Failure> {
-        let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
+        let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
         let isolation = command.isolation();
         let offset_reset = offset_reset_policy(command.from, command.follow || command.group.is_some());
         let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
         let source = match &command.group {
-            None => Source::Standalone(Box::new(Consumer::new(client.clone(), options))),
+            None => RecordSource::Standalone(Box::new(Consumer::new(client.clone(), options))),
             Some(group) => {
                 let Some(start) = command.from.fixed_start() else {
                     let reason = "a group cannot start at the last N records: pass a time or an offset to --from";
@@ -68,7 +68,7 @@ impl<'a> ConsumeLoop<'a> {
                 let (group, consumer) = (group.clone(), options);
                 let options =
                     GroupConsumerOptions { group, topics, start, consumer, ..GroupConsumerOptions::default() };
-                Source::Member(Box::new(GroupConsumer::new(client.clone(), options)))
+                RecordSource::Member(Box::new(GroupConsumer::new(client.clone(), options)))
             }
         };
         let mut reading = ConsumeLoop {
@@ -82,7 +82,7 @@ impl<'a> ConsumeLoop<'a> {
             last_commit_at: Instant::now(),
             remaining_records: command.count.unwrap_or(u64::MAX),
             progress_bar: Progress::new("read", !io::stdout().is_terminal()),
-            out: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
+            output_buffer: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
         };
         if command.group.is_none() {
             reading.assign(&topics).await?;
@@ -103,7 +103,7 @@ impl<'a> ConsumeLoop<'a> {
                 }
                 all += 1;
                 beyond += usize::from(matches!(self.command.from, Position::At(Start::Offset(offset)) if offset > end));
-                let Source::Standalone(consumer) = &mut self.source else { continue };
+                let RecordSource::Standalone(consumer) = &mut self.source else { continue };
                 let position = consumer.assign(name, partition, from).await?;
                 self.set_range((name.clone(), partition), position, end);
             }
@@ -131,8 +131,8 @@ impl<'a> ConsumeLoop<'a> {
     fn stop_partition(&mut self, tp: &TopicPartition) {
         self.end_offsets.remove(tp);
         match &mut self.source {
-            Source::Standalone(consumer) => consumer.unassign(&tp.0, tp.1),
-            Source::Member(member) => member.pause(&tp.0, tp.1),
+            RecordSource::Standalone(consumer) => consumer.unassign(&tp.0, tp.1),
+            RecordSource::Member(member) => member.pause(&tp.0, tp.1),
         }
     }
 
@@ -143,21 +143,21 @@ impl<'a> ConsumeLoop<'a> {
 
     /// Prints records until a stop condition is reached.
     pub(super) async fn run(mut self, printer: &Printer) -> Result<(), Failure> {
-        let read = self.read(printer).await;
+        let read = self.poll_and_print(printer).await;
         // Commit only if reading and printing succeeded. Otherwise leave the offsets uncommitted, so that another
         // member reads those records again.
         let read = match read {
             Ok(()) => self.commit().await,
             failed => failed,
         };
-        self.progress_bar.end();
+        self.progress_bar.finish();
         if read.is_ok() && self.progress_bar.records == 0 && !self.command.follow {
             output::print_empty_notice(
                 self.command.connection.output,
                 "no records to read; use --follow to wait for new records",
             );
         }
-        if let Source::Member(member) = self.source
+        if let RecordSource::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
             tracing::warn!(%error, "failed to leave the group; it will wait for this member's session to expire");
@@ -165,7 +165,7 @@ impl<'a> ConsumeLoop<'a> {
         read
     }
 
-    async fn read(&mut self, printer: &Printer) -> Result<(), Failure> {
+    async fn poll_and_print(&mut self, printer: &Printer) -> Result<(), Failure> {
         let (follow, is_member) = (self.command.follow, self.command.group.is_some());
         let mut stdout_done =
             pin!(async move { if follow { stdout_closed().await } else { std::future::pending().await } });
@@ -190,7 +190,7 @@ impl<'a> ConsumeLoop<'a> {
                     if follow {
                         break;
                     }
-                    self.write()?;
+                    self.flush_output()?;
                     let (topics, seconds) = (self.command.topic.join(", "), self.command.connection.timeout().as_secs());
                     return Err(Failure::msg(format!("timed out before the end of {topics}: no records received for {seconds} s")));
                 }
@@ -200,7 +200,7 @@ impl<'a> ConsumeLoop<'a> {
                 GroupConsumerEvent::Records(polled) => {
                     polled.iter().try_for_each(|records| self.print_records(records, printer))?
                 }
-                GroupConsumerEvent::Assigned(partitions) => self.assigned(partitions).await?,
+                GroupConsumerEvent::Assigned(partitions) => self.on_partitions_assigned(partitions).await?,
                 GroupConsumerEvent::Revoked => {
                     self.commit().await?;
                     self.end_offsets.clear();
@@ -214,14 +214,14 @@ impl<'a> ConsumeLoop<'a> {
             }
             // With --follow, print each record as it arrives.
             if follow {
-                self.write()?;
+                self.flush_output()?;
             }
         }
-        self.write()
+        self.flush_output()
     }
 
     /// Handles a new partition assignment from the group.
-    async fn assigned(&mut self, partitions: BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+    async fn on_partitions_assigned(&mut self, partitions: BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
         self.is_joining = false;
         if partitions.is_empty() {
             eprintln!("thalweg: all partitions are assigned to other members of the group");
@@ -236,10 +236,10 @@ impl<'a> ConsumeLoop<'a> {
     /// Commits the offsets of the printed records. If a rebalance has moved the partitions to another member, the
     /// commit is lost and that member reads the records again.
     async fn commit(&mut self) -> Result<(), Failure> {
-        self.write()?;
+        self.flush_output()?;
         self.last_commit_at = Instant::now();
         let printed = std::mem::take(&mut self.uncommitted_offsets);
-        let Source::Member(member) = &self.source else { return Ok(()) };
+        let RecordSource::Member(member) = &self.source else { return Ok(()) };
         if printed.is_empty() {
             return Ok(());
         }
@@ -259,7 +259,7 @@ impl<'a> ConsumeLoop<'a> {
         };
         let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
         let mut failed = None;
-        let (out, left) = (&mut self.out, &mut self.remaining_records);
+        let (out, left) = (&mut self.output_buffer, &mut self.remaining_records);
         records.for_each(&mut |record| {
             if record.offset.0 >= end || *left == 0 {
                 next = record.offset.0;
@@ -270,7 +270,7 @@ impl<'a> ConsumeLoop<'a> {
             bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
             printer.print(&tp.0, tp.1, record, out);
             if out.len() >= OUTPUT_BUFFER_BYTES
-                && let Err(error) = flush(out)
+                && let Err(error) = flush_to_stdout(out)
             {
                 failed = Some(error);
                 return ControlFlow::Break(());
@@ -287,16 +287,16 @@ impl<'a> ConsumeLoop<'a> {
         failed.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    fn write(&mut self) -> Result<(), Failure> {
-        Ok(flush(&mut self.out)?)
+    fn flush_output(&mut self) -> Result<(), Failure> {
+        Ok(flush_to_stdout(&mut self.output_buffer)?)
     }
 }
 
-impl Source {
+impl RecordSource {
     async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
         Ok(match self {
-            Source::Standalone(consumer) => GroupConsumerEvent::Records(consumer.poll().await?),
-            Source::Member(member) => member.poll().await?,
+            RecordSource::Standalone(consumer) => GroupConsumerEvent::Records(consumer.poll().await?),
+            RecordSource::Member(member) => member.poll().await?,
         })
     }
 }
@@ -341,7 +341,7 @@ pub(super) async fn stdout_closed() {
     }
 }
 
-pub(super) fn flush(out: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
     // `Stdout` scans all output for newlines; the underlying file does not.
     let mut stdout = io::stdout().lock();
     stdout.write_all(out)?;

@@ -18,7 +18,7 @@ enum FormatPart {
 
 /// The fields printed before the value.
 pub(super) struct LineOptions<'a> {
-    pub(super) headers: bool,
+    pub(super) show_headers: bool,
     pub(super) key: bool,
     /// Separator printed after each field.
     pub(super) separator: &'a str,
@@ -35,7 +35,7 @@ impl Printer {
     pub(super) fn for_lines(line: &LineOptions<'_>) -> Printer {
         let separator = || FormatPart::Literal(line.separator.as_bytes().to_vec());
         let mut parts = Vec::new();
-        if line.headers {
+        if line.show_headers {
             parts.extend([FormatPart::Headers, separator()]);
         }
         if line.key {
@@ -55,7 +55,7 @@ impl Printer {
     }
 
     /// Parses a format such as `%k %s\n`.
-    pub(super) fn parse(format: &str) -> Result<Printer, String> {
+    pub(super) fn from_format(format: &str) -> Result<Printer, String> {
         let mut parts = Vec::new();
         let mut literal = String::new();
         let mut chars = format.chars();

@@ -1,6 +1,6 @@
 //! Consumes as a member of a share group. Each record is acknowledged once it is printed.
 
-use super::consume_loop::{flush, shutdown_signal, stdout_closed};
+use super::consume_loop::{flush_to_stdout, shutdown_signal, stdout_closed};
 use super::print::Printer;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::names;
@@ -12,20 +12,24 @@ use std::pin::pin;
 use tokio::time::{Duration, Instant, timeout_at};
 
 /// Maximum time a broker waits for records before returning an empty response.
-const WAIT: Duration = Duration::from_secs(2);
+const FETCH_MAX_WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of records acquired per poll.
 const RECORDS_MAX: i32 = 500;
 
 /// Reads until no records are available to acquire, or indefinitely with `--follow`.
 pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, printer: &Printer) -> Result<(), Failure> {
-    let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
+    let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
     let topics = topics.into_iter().map(|topic| topic.name).collect();
-    let options =
-        ShareConsumerOptions { group: group.to_owned(), topics, max_wait: WAIT, ..ShareConsumerOptions::default() };
+    let options = ShareConsumerOptions {
+        group: group.to_owned(),
+        topics,
+        max_wait: FETCH_MAX_WAIT,
+        ..ShareConsumerOptions::default()
+    };
     let mut member = ShareConsumer::new(client.clone(), options);
     let mut progress = Progress::new("read", !io::stdout().is_terminal());
-    let read = read(&mut member, command, printer, &mut progress).await;
-    progress.end();
+    let read = poll_and_print(&mut member, command, printer, &mut progress).await;
+    progress.finish();
     if read.is_ok() && progress.records == 0 && !command.follow {
         let reason = "no records to read: a new group starts at the end unless its share.auto.offset.reset is \
             earliest; use --follow to wait for new records";
@@ -35,7 +39,7 @@ pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, pri
     read.and(left.map_err(Failure::from))
 }
 
-async fn read(
+async fn poll_and_print(
     member: &mut ShareConsumer,
     command: &ConsumeArgs,
     printer: &Printer,
@@ -100,7 +104,7 @@ fn print_and_acknowledge(
         printed.push(record.offset.0);
         ControlFlow::Continue(())
     })?;
-    flush(out)?;
+    flush_to_stdout(out)?;
     if is_complete {
         member.acknowledge(records, AcknowledgeType::Accepted);
     } else {

@@ -5,7 +5,7 @@
 //! credit. A `read_committed` consumer must always see the same sum, whereas a `read_uncommitted` consumer also sees
 //! the aborted debits.
 
-use super::rides::{Plan, ensure_topic};
+use super::rides::{DemoPlan, ensure_topic};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
@@ -25,32 +25,38 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Results of the transfer demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct TransferReport {
     pub(super) committed: u64,
     pub(super) aborted: u64,
     /// The number of times the `read_committed` consumer checked the sum of all account balances.
-    pub(super) total_checks: u64,
+    pub(super) balance_check_count: u64,
     /// The amount by which the final sum of all balances is off for a `read_uncommitted` consumer, which also sees
     /// aborted debits.
     pub(super) uncommitted_discrepancy: i64,
 }
 
 /// Returns the name of the accounts topic, derived from the rides topic.
-fn accounts_topic(plan: &Plan) -> String {
+fn accounts_topic(plan: &DemoPlan) -> String {
     format!("{}-accounts", plan.topic)
 }
 
-pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
+pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
     let plan = plan.clone();
     block_on(async move {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = accounts_topic(&plan);
         ensure_topic(&client, &topic, 1, plan.replicas).await?;
         let start = client.offset_range(&topic, 0, Isolation::ReadCommitted).await?.1;
-        let (moved, counted) = tokio::join!(run_transfers(&client, &topic), count(&client, &topic, start));
-        let (aborted, total_checks) = (moved?, counted?);
+        let (moved, counted) =
+            tokio::join!(run_transfers(&client, &topic), verify_committed_balances(&client, &topic, start));
+        let (aborted, balance_check_count) = (moved?, counted?);
         let uncommitted_discrepancy = sum_read_uncommitted(&client, &topic, start).await?;
-        Ok(Report { committed: TRANSFER_COUNT - aborted, aborted, total_checks, uncommitted_discrepancy })
+        Ok(TransferReport {
+            committed: TRANSFER_COUNT - aborted,
+            aborted,
+            balance_check_count,
+            uncommitted_discrepancy,
+        })
     })
 }
 
@@ -67,21 +73,21 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
         let to = (from + 1 + rng.below(ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
         let amount = 1 + i64::try_from(rng.below(500)).unwrap_or(0);
         producer.begin_transaction()?;
-        change(&producer, topic, from, -amount).await?;
+        send_balance_change(&producer, topic, from, -amount).await?;
         if number % ABORT_EVERY_NTH == 0 {
             // Flush so that the abort has a written record to roll back.
             producer.flush().await?;
             producer.abort().await?;
             aborted += 1;
         } else {
-            change(&producer, topic, to, amount).await?;
+            send_balance_change(&producer, topic, to, amount).await?;
             producer.commit().await?;
         }
     }
     Ok(aborted)
 }
 
-async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> Result<(), Failure> {
+async fn send_balance_change(producer: &Producer, topic: &str, account: u64, amount: i64) -> Result<(), Failure> {
     let (account, amount) = (account.to_string(), amount.to_string());
     let record = ProducerRecord {
         partition: Some(0),
@@ -96,7 +102,7 @@ async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> 
 
 /// Reads the committed transfers, and checks after each poll that the sum of all balances is unchanged. Returns the
 /// number of checks.
-async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure> {
+async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> Result<u64, Failure> {
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     consumer.assign(topic, 0, Start::Offset(start)).await?;

@@ -1,6 +1,6 @@
 //! Consumer group demo: a group that has consumed half of the rides rebalances when a second consumer joins.
 
-use super::rides::Plan;
+use super::rides::DemoPlan;
 use crate::cmd::storage::new_cluster_id as random_id;
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
@@ -21,7 +21,7 @@ const LEAVE_GROUP_EPOCH: i32 = -1;
 
 /// Results of the group demo.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(super) struct RebalanceReport {
     pub(super) name: String,
     /// Records that the group has not read.
     pub(super) lag: i64,
@@ -32,7 +32,7 @@ pub(super) struct Report {
     pub(super) elapsed: Duration,
 }
 
-pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
+pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
     block_on(async {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let admin = Admin::new(client.clone());
@@ -42,22 +42,22 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
         let topic = client.refresh_topic(&plan.topic, false).await?;
         let group = Group { client, coordinator, name, topic: plan.topic.clone(), topic_id: topic.id };
         let partitions = topic.partitions.len();
-        let (mut first, mut second) = (group.member()?, group.member()?);
-        group.share(&mut [&mut first], partitions).await?;
+        let (mut first, mut second) = (group.new_member()?, group.new_member()?);
+        group.heartbeat_until_balanced(&mut [&mut first], partitions).await?;
         let started = Instant::now();
-        group.share(&mut [&mut first, &mut second], partitions).await?;
+        group.heartbeat_until_balanced(&mut [&mut first, &mut second], partitions).await?;
         let (elapsed, moved_partitions, retained_partitions) =
             (started.elapsed(), second.partitions.len(), first.partitions.len());
         for mut member in [first, second] {
             member.epoch = LEAVE_GROUP_EPOCH;
             group.heartbeat(&mut member).await?;
         }
-        Ok(Report { name: group.name, lag, moved_partitions, retained_partitions, elapsed })
+        Ok(RebalanceReport { name: group.name, lag, moved_partitions, retained_partitions, elapsed })
     })
 }
 
 /// Commits, for the group, the offset halfway through each partition. Returns the group's remaining lag in records.
-async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
+async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &DemoPlan, group: &str) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {
         let (start, end) = client.offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted).await?;
@@ -85,12 +85,12 @@ struct Member {
 }
 
 impl Group {
-    fn member(&self) -> Result<Member, Failure> {
+    fn new_member(&self) -> Result<Member, Failure> {
         Ok(Member { id: random_id()?.to_string(), epoch: JOIN_GROUP_EPOCH, partitions: Vec::new() })
     }
 
     /// Sends heartbeats until all `partitions` are assigned evenly across the members.
-    async fn share(&self, members: &mut [&mut Member], partitions: usize) -> Result<(), Failure> {
+    async fn heartbeat_until_balanced(&self, members: &mut [&mut Member], partitions: usize) -> Result<(), Failure> {
         let deadline = Instant::now() + REBALANCE_TIMEOUT;
         loop {
             for member in members.iter_mut() {

@@ -1,7 +1,7 @@
 //! Multi-node demo. Each node is a separate process, and one is killed halfway through.
 
 use super::DEFAULT_ADDRESS;
-use super::rides::{self, Plan, Report};
+use super::rides::{self, DemoPlan, RidesReport};
 use crate::cmd::storage::{check_config, format_with_cluster_id};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
@@ -29,11 +29,11 @@ const PROBE_PARTITIONS: i32 = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The node processes.
-pub(super) struct Nodes {
-    members: Vec<Member>,
+pub(super) struct DemoCluster {
+    members: Vec<NodeProcess>,
 }
 
-struct Member {
+struct NodeProcess {
     id: i32,
     /// The client listener address.
     address: SocketAddr,
@@ -50,14 +50,14 @@ pub(super) struct NodeKillReport {
     pub(super) max_ack_gap: Duration,
 }
 
-impl Nodes {
+impl DemoCluster {
     /// Formats and starts nodes 1 to `count` under `data`, and waits until all are ready. If `may` is true, the first
     /// node listens on the default port, provided that the port is free.
-    pub(super) fn start(count: i32, data: &Path, cluster_id: Uuid, may: bool) -> Result<Nodes, Failure> {
+    pub(super) fn start(count: i32, data: &Path, cluster_id: Uuid, may: bool) -> Result<DemoCluster, Failure> {
         let addresses = free_addresses(2 * count, may)?;
         let (for_clients, for_controllers) = addresses.split_at(addresses.len() / 2);
         let voters: Vec<String> = (1..).zip(for_controllers).map(|(id, address)| format!("{id}@{address}")).collect();
-        let mut nodes = Nodes { members: Vec::new() };
+        let mut nodes = DemoCluster { members: Vec::new() };
         for ((id, address), controller) in (1..).zip(for_clients).zip(for_controllers) {
             let dir = data.join(format!("node-{id}"));
             std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
@@ -77,10 +77,10 @@ impl Nodes {
             let text: String = properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
             let file = dir.join("server.properties");
             std::fs::write(&file, text).map_err(path_error(&file))?;
-            nodes.members.push(Member { id, address: *address, dir, process: None });
+            nodes.members.push(NodeProcess { id, address: *address, dir, process: None });
         }
-        nodes.members.iter_mut().try_for_each(Member::spawn)?;
-        nodes.members.iter_mut().try_for_each(Member::wait_ready)?;
+        nodes.members.iter_mut().try_for_each(NodeProcess::spawn)?;
+        nodes.members.iter_mut().try_for_each(NodeProcess::wait_ready)?;
         Ok(nodes)
     }
 
@@ -91,7 +91,10 @@ impl Nodes {
     }
 
     /// Sends the events, kills a node halfway through, and restarts it after all events are verified.
-    pub(super) async fn run_with_node_kill(&mut self, plan: &Plan) -> Result<(Report, NodeKillReport), Failure> {
+    pub(super) async fn run_with_node_kill(
+        &mut self,
+        plan: &DemoPlan,
+    ) -> Result<(RidesReport, NodeKillReport), Failure> {
         let timing = Arc::new(AckGapTracker::default());
         let timed = {
             let (timing, bootstrap) = (Arc::clone(&timing), plan.bootstrap.clone());
@@ -127,7 +130,7 @@ impl Nodes {
     }
 
     /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
-    async fn kill_a_leader(&mut self, plan: &Plan, timing: &AckGapTracker) -> Result<(i32, u64), Failure> {
+    async fn kill_a_leader(&mut self, plan: &DemoPlan, timing: &AckGapTracker) -> Result<(i32, u64), Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = Admin::new(client).describe_topic(&plan.topic).await?;
         let leader = topic.partitions.first().map(|partition| partition.leader);
@@ -142,7 +145,7 @@ impl Nodes {
     }
 }
 
-impl Drop for Nodes {
+impl Drop for DemoCluster {
     /// Stops all running nodes.
     fn drop(&mut self) {
         let mut running: Vec<Child> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
@@ -159,7 +162,7 @@ impl Drop for Nodes {
     }
 }
 
-impl Member {
+impl NodeProcess {
     fn spawn(&mut self) -> Result<(), Failure> {
         let log = self.dir.join("log");
         let log = File::options().create(true).append(true).open(&log).map_err(path_error(&log))?;

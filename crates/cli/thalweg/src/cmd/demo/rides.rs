@@ -33,7 +33,7 @@ const CITIES: [&str; 12] = [
 ];
 const ZONE_COUNT: u64 = 40;
 /// Number of keys: one per zone of each city.
-const KEYS: usize = CITIES.len() * ZONE_COUNT as usize;
+const KEY_COUNT: usize = CITIES.len() * ZONE_COUNT as usize;
 /// The time span that the event timestamps cover: the hour before the demo started. The timestamps must be recent,
 /// because retention would soon delete older records.
 const EVENTS_SPAN_MS: u64 = 3_600_000;
@@ -42,7 +42,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Parameters of a demo run.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct DemoPlan {
     pub(super) bootstrap: String,
     pub(super) topic: String,
     pub(super) partitions: i32,
@@ -61,7 +61,7 @@ pub(super) struct Plan {
 
 /// Results of producing and verifying the events.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(super) struct RidesReport {
     /// The offset of the first demo event in each partition.
     pub(super) start_offsets: BTreeMap<i32, i64>,
     pub(super) records: u64,
@@ -70,11 +70,11 @@ pub(super) struct Report {
     pub(super) consume_seconds: f64,
 }
 
-impl Plan {
+impl DemoPlan {
     /// Returns the timestamp of the event with sequence number `number`, in milliseconds since the Unix epoch. Sequence
     /// numbers count the events of one key.
     fn event_ms(&self, number: u64) -> u64 {
-        let of_a_key = event_count_for_key(self.records, KEYS, 0).max(1);
+        let of_a_key = event_count_for_key(self.records, KEY_COUNT, 0).max(1);
         self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
     }
 
@@ -108,40 +108,40 @@ fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
     records / keys as u64 + u64::from((key as u64) < records % keys as u64)
 }
 
-pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
+pub(super) fn run(plan: &DemoPlan) -> Result<RidesReport, Failure> {
     let plan = Arc::new(plan.clone());
     let start_offsets = Arc::new(block_on(prepare_topic(&plan))?);
     let started = Instant::now();
-    let readers = start(plan.consumer_count, "consumer", |index| {
+    let readers = spawn_threads(plan.consumer_count, "consumer", |index| {
         let (plan, start_offsets) = (Arc::clone(&plan), Arc::clone(&start_offsets));
-        move || block_on(read(&plan, &start_offsets, index))
+        move || block_on(run_consumer(&plan, &start_offsets, index))
     })?;
-    let writers = start(plan.producers, "producer", |index| {
+    let writers = spawn_threads(plan.producers, "producer", |index| {
         let plan = Arc::clone(&plan);
-        move || block_on(write(&plan, index))
+        move || block_on(run_producer(&plan, index))
     })?;
-    let bytes = join(writers)?.into_iter().sum();
+    let bytes = join_threads(writers)?.into_iter().sum();
     let produce_seconds = started.elapsed().as_secs_f64();
-    let records: u64 = join(readers)?.into_iter().sum();
+    let records: u64 = join_threads(readers)?.into_iter().sum();
     let consume_seconds = started.elapsed().as_secs_f64();
     block_on(check_end_offsets(&plan, &start_offsets))?;
     let start_offsets = BTreeMap::clone(&start_offsets);
-    Ok(Report { start_offsets, records, bytes, produce_seconds, consume_seconds })
+    Ok(RidesReport { start_offsets, records, bytes, produce_seconds, consume_seconds })
 }
 
 /// Reads and verifies all events again. Returns the number read.
-pub(super) fn reread_events(plan: &Plan, report: &Report) -> Result<u64, Failure> {
+pub(super) fn reread_events(plan: &DemoPlan, report: &RidesReport) -> Result<u64, Failure> {
     let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.start_offsets.clone()));
-    let readers = start(plan.consumer_count, "consumer", |index| {
+    let readers = spawn_threads(plan.consumer_count, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
-        move || block_on(read(&plan, &starts, index))
+        move || block_on(run_consumer(&plan, &starts, index))
     })?;
-    Ok(join(readers)?.into_iter().sum())
+    Ok(join_threads(readers)?.into_iter().sum())
 }
 
-type Threads<T> = Vec<std::thread::JoinHandle<Result<T, Failure>>>;
+type ThreadHandles<T> = Vec<std::thread::JoinHandle<Result<T, Failure>>>;
 
-fn start<T, F>(count: usize, name: &str, job: impl Fn(usize) -> F) -> Result<Threads<T>, Failure>
+fn spawn_threads<T, F>(count: usize, name: &str, job: impl Fn(usize) -> F) -> Result<ThreadHandles<T>, Failure>
 where
     T: Send + 'static,
     F: FnOnce() -> Result<T, Failure> + Send + 'static,
@@ -153,14 +153,14 @@ where
     (0..count).map(spawn).collect()
 }
 
-fn join<T>(threads: Threads<T>) -> Result<Vec<T>, Failure> {
+fn join_threads<T>(threads: ThreadHandles<T>) -> Result<Vec<T>, Failure> {
     let ended = |thread: std::thread::JoinHandle<Result<T, Failure>>| {
         thread.join().unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread broke an invariant")))
     };
     threads.into_iter().map(ended).collect()
 }
 
-async fn connect(plan: &Plan) -> Result<Client, Failure> {
+async fn connect(plan: &DemoPlan) -> Result<Client, Failure> {
     Ok(Client::connect(&plan.bootstrap, ClientOptions::default()).await?)
 }
 
@@ -192,13 +192,13 @@ async fn ensure_topic_with(
 }
 
 /// Creates the topic if needed and returns each partition's end offset, where this run starts.
-async fn prepare_topic(plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
+async fn prepare_topic(plan: &DemoPlan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
     ensure_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
     end_offsets(&client, plan).await
 }
 
-async fn end_offsets(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
+async fn end_offsets(client: &Client, plan: &DemoPlan) -> Result<BTreeMap<i32, i64>, Failure> {
     let described = client.refresh_topic(&plan.topic, true).await?;
     let mut ends = BTreeMap::new();
     for partition in &described.partitions {
@@ -210,7 +210,7 @@ async fn end_offsets(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>,
 
 /// Runs producer number `index`, which sends the events for its share of the keys. The keys are divided round-robin
 /// among the producers. Returns the number of bytes sent.
-async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
+async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
     let options = ProducerOptions {
         batch_bytes: 128 * 1024,
         compression: Compression::new(Codec::Lz4),
@@ -243,16 +243,16 @@ async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
 }
 
 /// Verifies the events that one consumer receives.
-struct Check<'a> {
-    plan: &'a Plan,
+struct EventVerifier<'a> {
+    plan: &'a DemoPlan,
     /// For each key, its index and the sequence number of its next event.
     next: HashMap<Vec<u8>, (usize, u64)>,
-    missing: u64,
+    missing_event_count: u64,
     expected: String,
     error: Option<String>,
 }
 
-impl Check<'_> {
+impl EventVerifier<'_> {
     fn verify_event(&mut self, key: &[u8], value: &[u8]) {
         let name = String::from_utf8_lossy(key);
         let Some((index, number)) = self.next.get_mut(key) else {
@@ -266,36 +266,37 @@ impl Check<'_> {
             return;
         }
         *number += 1;
-        self.missing = self.missing.saturating_sub(1);
+        self.missing_event_count = self.missing_event_count.saturating_sub(1);
     }
 }
 
 /// Runs consumer number `index`, which reads its share of the partitions until all of their events have arrived. The
 /// partitions are divided round-robin among the consumers. Returns the number of events read.
-async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
+async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;
     let keys = keys();
-    let mut check = Check { plan, next: HashMap::new(), missing: 0, expected: String::new(), error: None };
+    let mut check =
+        EventVerifier { plan, next: HashMap::new(), missing_event_count: 0, expected: String::new(), error: None };
     for (number, key) in keys.iter().enumerate() {
         if is_mine(partition_for_key(key.as_bytes(), starts.len())) {
             check.next.insert(key.clone().into_bytes(), (number, 0));
-            check.missing += event_count_for_key(plan.records, keys.len(), number);
+            check.missing_event_count += event_count_for_key(plan.records, keys.len(), number);
         }
     }
-    let expected = check.missing;
+    let expected = check.missing_event_count;
     if expected == 0 {
         return Ok(0);
     }
     for (partition, start) in starts.iter().filter(|(partition, _)| is_mine(**partition)) {
         consumer.assign(&plan.topic, *partition, Start::Offset(*start)).await?;
     }
-    while check.missing > 0 {
+    while check.missing_event_count > 0 {
         let records = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
         let records = records.map_err(|_| {
             Failure::msg(format!(
                 "{} events are still missing after waiting {} s",
-                check.missing,
+                check.missing_event_count,
                 IDLE_TIMEOUT.as_secs()
             ))
         })??;
@@ -313,7 +314,7 @@ async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<
 }
 
 /// Checks that exactly as many records were appended as events were sent.
-async fn check_end_offsets(plan: &Plan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
+async fn check_end_offsets(plan: &DemoPlan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
     let ends = end_offsets(&connect(plan).await?, plan).await?;
     let appended: i64 = ends.iter().map(|(partition, end)| end - starts.get(partition).copied().unwrap_or(0)).sum();
     if appended.unsigned_abs() == plan.records {
@@ -335,9 +336,9 @@ mod tests {
         }
     }
 
-    fn plan(records: u64) -> Plan {
+    fn plan(records: u64) -> DemoPlan {
         let (bootstrap, topic) = (String::new(), String::new());
-        Plan {
+        DemoPlan {
             bootstrap,
             topic,
             partitions: 1,
@@ -357,7 +358,7 @@ mod tests {
     fn event_timestamps_are_within_the_last_hour() {
         for records in [1, 480, 481, 1_000_000, 10_000_000_000] {
             let plan = plan(records);
-            let last = event_count_for_key(records, KEYS, 0) - 1;
+            let last = event_count_for_key(records, KEY_COUNT, 0) - 1;
             let age = |number| plan.start_ms - plan.event_ms(number);
             assert_eq!(age(0), EVENTS_SPAN_MS, "{records}");
             assert!((1..=EVENTS_SPAN_MS).contains(&age(last)), "{records}: {}", age(last));
@@ -374,8 +375,8 @@ mod tests {
         };
         let check = |events: &[Vec<u8>]| {
             let next = HashMap::from([(b"k".to_vec(), (3, 0))]);
-            let (missing, expected) = (events.len() as u64, String::new());
-            let mut check = Check { plan: &plan, next, missing, expected, error: None };
+            let (missing_event_count, expected) = (events.len() as u64, String::new());
+            let mut check = EventVerifier { plan: &plan, next, missing_event_count, expected, error: None };
             events.iter().for_each(|event| check.verify_event(b"k", event));
             check.error
         };

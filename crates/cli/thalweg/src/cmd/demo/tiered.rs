@@ -1,7 +1,7 @@
 //! `thalweg demo --tiered`: moves most of the rides to an object store, then reads all of them again.
 
-use super::rides::{self, Plan, Report};
-use cli_common::output::{Failure, format_thousands, print_line, size};
+use super::rides::{self, DemoPlan, RidesReport};
+use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
 use client::{Admin, Client, ClientOptions};
 use config::Properties;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::time::{Duration, Instant};
 const SHORT_TASK_INTERVALS: [(&str, &str); 2] =
     [("remote.log.manager.task.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
 /// Topic configs that delete local segments as soon as they are uploaded.
-pub(super) const TOPIC: &[(&str, &str)] =
+pub(super) const TIERED_TOPIC_CONFIGS: &[(&str, &str)] =
     &[("remote.storage.enable", "true"), ("segment.bytes", "1048576"), ("local.retention.bytes", "1")];
 /// Timeout for offloading segments to the object store.
 const OFFLOAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
 }
 
 /// Sends the rides, waits until most have been deleted from local disk, and reads all of them again.
-pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
+pub(super) fn run(plan: &DemoPlan, store: &Path) -> Result<(), Failure> {
     let report = rides::run(plan)?;
     plan.progress.finish_and_clear();
     let left = cli_common::runtime::block_on(wait_for_offload(plan))?;
@@ -38,7 +38,7 @@ pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
 }
 
 /// Waits until the topic's local size has dropped to the minimum, and returns it in bytes.
-async fn wait_for_offload(plan: &Plan) -> Result<i64, Failure> {
+async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let admin = Admin::new(client.clone());
     let topics = [client.refresh_topic(&plan.topic, false).await?];
@@ -61,12 +61,12 @@ async fn wait_for_offload(plan: &Plan) -> Result<i64, Failure> {
     }
 }
 
-fn print_results(report: &Report, store: &Path, left: i64, read: u64, elapsed: Duration) -> Result<(), Failure> {
+fn print_results(report: &RidesReport, store: &Path, left: i64, read: u64, elapsed: Duration) -> Result<(), Failure> {
     let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
-    print_row("sent", format!("{} rides, {}", format_thousands(report.records), size(report.bytes)))?;
+    print_row("sent", format!("{} rides, {}", format_thousands(report.records), format_bytes(report.bytes)))?;
     print_row(
         "tiered",
-        format!("{} left on local disk; the rest is in {}", size(left.unsigned_abs()), store.display()),
+        format!("{} left on local disk; the rest is in {}", format_bytes(left.unsigned_abs()), store.display()),
     )?;
     print_row(
         "read",

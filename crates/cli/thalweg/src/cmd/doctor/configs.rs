@@ -6,34 +6,34 @@ use client::{Admin, ConfigEntry, ConfigResource};
 use std::collections::BTreeMap;
 
 /// A resource's config values, each with a flag for whether it was explicitly set.
-type Values = BTreeMap<String, (String, bool)>;
+type ConfigValues = BTreeMap<String, (String, bool)>;
 
-fn values(entries: Vec<ConfigEntry>) -> Values {
+fn to_config_values(entries: Vec<ConfigEntry>) -> ConfigValues {
     let value = |entry: ConfigEntry| Some((entry.name, (entry.value?, !entry.source.is_default())));
     entries.into_iter().filter_map(value).collect()
 }
 
 /// Checks every topic's configs and the broker defaults for new topics.
-pub(super) async fn check(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn check_configs(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let cluster = admin.describe_cluster().await?;
     if let Some((node, _)) = cluster.brokers.iter().find(|(_, is_fenced)| !is_fenced) {
-        let configs = values(admin.describe_configs(&ConfigResource::Broker(Some(node.id))).await?);
+        let configs = to_config_values(admin.describe_configs(&ConfigResource::Broker(Some(node.id))).await?);
         findings.extend(check_broker_defaults(&configs, cluster.brokers.len()));
     }
     for topic in admin.list_topics().await?.iter().filter(|topic| !topic.internal) {
-        let configs = values(admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?);
+        let configs = to_config_values(admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?);
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
         findings.extend(check_topic(&topic.name, &configs, replicas));
     }
     Ok(findings)
 }
 
-fn config_i64(configs: &Values, name: &str) -> Option<i64> {
+fn config_i64(configs: &ConfigValues, name: &str) -> Option<i64> {
     configs.get(name)?.0.parse().ok()
 }
 
-fn check_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
+fn check_topic(topic: &str, configs: &ConfigValues, replicas: usize) -> Vec<Finding> {
     let subject = format!("topic {topic}");
     let set = |change: &str| format!("`thalweg config set --topic {topic} {change}`");
     let number = |name| config_i64(configs, name);
@@ -84,7 +84,7 @@ fn check_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
     findings
 }
 
-fn check_broker_defaults(configs: &Values, brokers: usize) -> Vec<Finding> {
+fn check_broker_defaults(configs: &ConfigValues, brokers: usize) -> Vec<Finding> {
     let brokers = i64::try_from(brokers).unwrap_or(i64::MAX);
     let mut findings = Vec::new();
     for (name, used_for) in [
@@ -120,9 +120,9 @@ fn check_broker_defaults(configs: &Values, brokers: usize) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::super::FindingSeverity;
-    use super::{Values, check_broker_defaults, check_topic};
+    use super::{ConfigValues, check_broker_defaults, check_topic};
 
-    fn configs(set: &[(&str, &str)]) -> Values {
+    fn configs(set: &[(&str, &str)]) -> ConfigValues {
         set.iter().map(|(name, value)| ((*name).to_owned(), ((*value).to_owned(), true))).collect()
     }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 const MIN_OPEN_FILES: u64 = 10_000;
 
 /// Checks resource limits and, if `config` is given, the node it describes.
-pub(super) fn check(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
+pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
     // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
@@ -69,7 +69,7 @@ fn log_dir(dir: &Path) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::{check, check_open_file_limit};
+    use super::{check_machine, check_open_file_limit};
     use test_util::TempDir;
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
         let file = directory.join("server.properties");
         let about_dir = |text: &str| {
             std::fs::write(&file, text).expect("the file should be written");
-            let found = check(Some(&file)).expect("the check should run");
+            let found = check_machine(Some(&file)).expect("the check should run");
             found
                 .into_iter()
                 .map(|finding| format!("{} {}", finding.subject, finding.cause))

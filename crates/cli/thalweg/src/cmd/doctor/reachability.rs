@@ -22,7 +22,7 @@ async fn connect(address: &str, security: Security, timeout: Duration) -> Result
 }
 
 /// Tries to connect to each bootstrap address.
-pub(super) async fn bootstrap(addresses: &str, security: &Security, timeout: Duration) -> Vec<Finding> {
+pub(super) async fn check_bootstrap_addresses(addresses: &str, security: &Security, timeout: Duration) -> Vec<Finding> {
     let mut findings = Vec::new();
     for address in addresses.split(',').map(str::trim).filter(|address| !address.is_empty()) {
         if let Err(reason) = connect(address, security.clone(), timeout).await {
@@ -42,7 +42,7 @@ pub(super) async fn check_advertised_listeners(
 ) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let brokers = admin.describe_cluster().await?.brokers;
-    let is_remote_bootstrap = bootstrap.split(',').any(|address| !is_loopback(host(address.trim())));
+    let is_remote_bootstrap = bootstrap.split(',').any(|address| !is_loopback(host_of(address.trim())));
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("advertised address of broker {}", node.id);
         let fix = "set advertised.listeners of that broker to a name that all of its clients can reach";
@@ -63,7 +63,7 @@ pub(super) async fn check_advertised_listeners(
     Ok(findings)
 }
 
-fn host(address: &str) -> &str {
+fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
 }
@@ -74,11 +74,11 @@ fn is_loopback(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{host, is_loopback};
+    use super::{host_of, is_loopback};
 
     #[test]
     fn loopback_addresses_are_recognized() {
-        let is_local = |address| is_loopback(host(address));
+        let is_local = |address| is_loopback(host_of(address));
         assert!(is_local("localhost:9092") && is_local("127.0.0.1:1") && is_local("[::1]:9092"));
         assert!(!is_local("kafka-1:9092") && !is_local("10.0.0.1:9092") && !is_local("[fe80::1]:9092"));
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// One row of the output: a partition for which the group has a committed offset, or which is assigned to a group
 /// member.
-struct Row {
+struct PartitionLagRow {
     topic_partition: TopicPartition,
     lag: GroupLag,
     /// Lag in records, if known.
@@ -42,13 +42,13 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
         let group = admin.describe_group_with(id, &extras).await.map_err(|error| explain_group_error(id, error))?;
         let mut rows = match group.group_type {
             "share" => share_rows(admin, &group).await?,
-            _ => rows(admin, &group, admin.group_offsets(id, Isolation::ReadUncommitted).await?).await?,
+            _ => build_lag_rows(admin, &group, admin.group_offsets(id, Isolation::ReadUncommitted).await?).await?,
         };
-        if let Some(report) = lag::report(&group)? {
-            count(&mut rows, &report);
+        if let Some(report) = lag::parse_lag_report(&group)? {
+            apply_lag_report(&mut rows, &report);
         }
         match format {
-            Format::Json => output::json(&group_to_json(&group, &rows, reason)?)?,
+            Format::Json => output::print_json_line(&group_to_json(&group, &rows, reason)?)?,
             Format::Text => {
                 if number > 0 {
                     output::print_line("")?;
@@ -68,13 +68,13 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
 
 /// Returns one output row for each partition of a share group. The offset shown is the share-partition start offset, so
 /// some records after it may already be acknowledged.
-async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>, Failure> {
+async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLagRow>, Failure> {
     let offsets = admin.share_offsets(&group.id).await?;
     let started = offsets.iter().filter_map(|(tp, offset)| {
         let committed = CommittedOffset { offset: offset.start?, leader_epoch: -1, metadata: String::new() };
         Some((tp.clone(), committed))
     });
-    let mut rows = rows(admin, group, started.collect()).await?;
+    let mut rows = build_lag_rows(admin, group, started.collect()).await?;
     for row in &mut rows {
         row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
         // If no records are left to read, report no time lag. The start offset can still point at an acknowledged
@@ -88,18 +88,18 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>,
     Ok(rows)
 }
 
-async fn rows(
+async fn build_lag_rows(
     admin: &Admin,
     group: &GroupDescription,
     mut committed: BTreeMap<TopicPartition, CommittedOffset>,
-) -> Result<Vec<Row>, Failure> {
+) -> Result<Vec<PartitionLagRow>, Failure> {
     let mut requested: BTreeMap<TopicPartition, Option<i64>> = committed
         .iter()
         .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
         .collect();
     // Also add the partitions in the coordinator's lag report. It includes partitions that the group has never
     // consumed, which Kafka's tool omits.
-    let report = lag::report(group)?;
+    let report = lag::parse_lag_report(group)?;
     for topic_partition in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
         requested.entry(lag::topic_partition(topic_partition)).or_default();
     }
@@ -115,8 +115,8 @@ async fn rows(
     }
     let lags = admin.group_lag(&requested).await?;
     let now = now_ms();
-    let row = |(topic_partition, lag): (TopicPartition, GroupLag)| Row {
-        seconds: seconds(&lag, now),
+    let row = |(topic_partition, lag): (TopicPartition, GroupLag)| PartitionLagRow {
+        seconds: next_record_age_seconds(&lag, now),
         records: lag.records(),
         is_upper_bound: false,
         open_txn_offsets: 0,
@@ -130,7 +130,7 @@ async fn rows(
 
 /// Updates `rows` from the coordinator's lag report. The report counts actual records, whereas the lag in `rows` is a
 /// difference between offsets.
-fn count(rows: &mut [Row], report: &Value) {
+fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
     let counted: BTreeMap<TopicPartition, &Value> = partitions.map(|one| (lag::topic_partition(one), one)).collect();
     for row in rows {
@@ -150,7 +150,7 @@ fn count(rows: &mut [Row], report: &Value) {
 }
 
 /// Returns the age of the next record in seconds. Negative if the producer's clock is ahead of the local clock.
-fn seconds(lag: &GroupLag, now: i64) -> Option<f64> {
+fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     lag.records()?;
     match lag.next {
         NextRecord::CaughtUp => Some(0.0),
@@ -159,7 +159,7 @@ fn seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     }
 }
 
-fn print(group: &GroupDescription, rows: &[Row]) -> Result<(), Failure> {
+fn print(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(), Failure> {
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) };
     let epoch = group.epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
     output::print_line(format_args!(
@@ -168,20 +168,20 @@ fn print(group: &GroupDescription, rows: &[Row]) -> Result<(), Failure> {
         group.group_type,
         output::sanitize(&group.state),
         output::sanitize(&assignor),
-        output::plural(group.members.len(), "member"),
+        output::format_count(group.members.len(), "member"),
         group.coordinator
     ))?;
     if !group.members.is_empty() {
         output::print_line("")?;
         let members: Vec<Vec<String>> = group.members.iter().map(member_row).collect();
-        output::table(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"], &members)?;
+        output::print_table(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"], &members)?;
     }
     if rows.is_empty() {
         return output::print_line("\nno committed offsets");
     }
     output::print_line("")?;
     let cells: Vec<Vec<String>> = rows.iter().map(offset_row).collect();
-    output::table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG SECONDS", "MEMBER"], &cells)?;
+    output::print_table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG SECONDS", "MEMBER"], &cells)?;
     for row in rows {
         if let Some(note) = row_note(row) {
             output::print_line(note)?;
@@ -205,7 +205,7 @@ fn member_row(member: &GroupMember) -> Vec<String> {
     vec![member.id.clone(), instance, member.client_id.clone(), host, partitions]
 }
 
-fn offset_row(row: &Row) -> Vec<String> {
+fn offset_row(row: &PartitionLagRow) -> Vec<String> {
     let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
     let seconds = match (row.seconds, row.lag.next) {
         (Some(seconds), _) => format!("{seconds:.3}"),
@@ -225,7 +225,7 @@ fn offset_row(row: &Row) -> Vec<String> {
 }
 
 /// Returns an explanatory note for a row whose numbers alone could mislead.
-fn row_note(row: &Row) -> Option<String> {
+fn row_note(row: &PartitionLagRow) -> Option<String> {
     let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {
         return Some(format!("{topic}-{partition}: has no leader, so the group's lag is unknown"));
@@ -253,14 +253,14 @@ fn row_note(row: &Row) -> Option<String> {
     })
 }
 
-fn group_to_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result<Value, Failure> {
+fn group_to_json(group: &GroupDescription, rows: &[PartitionLagRow], reason: bool) -> Result<Value, Failure> {
     let member = |member: &GroupMember| {
         json!({
             "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
             "epoch": member.epoch, "partitions": member.assignment,
         })
     };
-    let offset = |row: &Row| {
+    let offset = |row: &PartitionLagRow| {
         let next = match row.lag.next {
             NextRecord::Available { offset, timestamp_ms } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
             NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable => Value::Null,
@@ -268,7 +268,7 @@ fn group_to_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result
         json!({
             "topic": row.topic_partition.0, "partition": row.topic_partition.1, "committed": row.lag.committed, "metadata": row.metadata,
             "log_start": row.lag.log_start, "log_end": row.lag.log_end, "lag": row.records,
-            "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted(&row.lag),
+            "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted_unread_count(&row.lag),
             "has_leader": row.lag.next != NextRecord::Unreachable, "member": row.member,
             "is_upper_bound": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
         })
@@ -280,13 +280,13 @@ fn group_to_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result
         "offsets": rows.iter().map(offset).collect::<Vec<_>>(),
     });
     if reason {
-        value["rebalances"] = rebalance_history::value(group)?;
+        value["rebalances"] = rebalance_history::history_json(group)?;
     }
     Ok(value)
 }
 
 /// Returns the number of records that were deleted before the group read them.
-fn deleted(lag: &GroupLag) -> i64 {
+fn deleted_unread_count(lag: &GroupLag) -> i64 {
     match (lag.next, lag.committed) {
         (NextRecord::Deleted { log_start_offset }, Some(committed)) => log_start_offset - committed,
         _ => 0,
@@ -297,12 +297,12 @@ fn deleted(lag: &GroupLag) -> i64 {
 mod tests {
     use super::*;
 
-    fn row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> Row {
+    fn row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> PartitionLagRow {
         let lag = GroupLag { committed, log_start: log.0, log_end: log.1, next };
-        let seconds = seconds(&lag, 10_500);
+        let seconds = next_record_age_seconds(&lag, 10_500);
         let (topic_partition, records) = (("t".to_owned(), 3), lag.records());
         let (is_upper_bound, open_txn_offsets, metadata, member) = (false, 0, String::new(), None);
-        Row { topic_partition, records, lag, seconds, is_upper_bound, open_txn_offsets, metadata, member }
+        PartitionLagRow { topic_partition, records, lag, seconds, is_upper_bound, open_txn_offsets, metadata, member }
     }
 
     #[test]
@@ -339,7 +339,7 @@ mod tests {
             {"topic": "t", "partition": 4, "records": 7, "is_upper_bound": true, "seconds": 1.5, "in_transactions": 0},
         ]});
         assert_eq!(offset_row(&rows[0])[4], "1", "without a report, lag should be the offset difference");
-        count(&mut rows, &report);
+        apply_lag_report(&mut rows, &report);
         assert_eq!(offset_row(&rows[0])[2..6], ["8", "9", "0", "0.000"]);
         assert!(
             row_note(&rows[0]).is_some_and(|note| note.contains("2 more offsets are blocked by an open transaction"))

@@ -2,7 +2,7 @@
 
 use super::explain_group_error;
 use clap::Args;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DescribeGroupOptions, GroupDescription, TopicPartition};
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Number of history rows in text output.
-const ROWS: i64 = 24;
+const HISTORY_ROW_COUNT: i64 = 24;
 /// Width of the longest bar in characters.
 const MAX_BAR_WIDTH: f64 = 40.0;
 
 #[derive(Args)]
-pub(crate) struct Lag {
+pub(crate) struct LagArgs {
     /// The group
     group: String,
     /// How much history to show, up to 31d; the resolution is one minute for up to a day, and one hour beyond that
@@ -25,7 +25,7 @@ pub(crate) struct Lag {
     #[arg(long, short)]
     topic: Option<String>,
     #[command(flatten)]
-    pub(super) connection: Connection,
+    pub(super) connection: ConnectionArgs,
 }
 
 fn parse_since(text: &str) -> Result<i64, String> {
@@ -36,7 +36,7 @@ fn parse_since(text: &str) -> Result<i64, String> {
 
 /// Parses the coordinator's lag report in a group description. Returns `None` if the coordinator does not track lag, as
 /// in Apache Kafka.
-pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
+pub(super) fn parse_lag_report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
     let Some(json) = &group.lag else { return Ok(None) };
     let unreadable = |reason: &dyn std::fmt::Display| {
         Failure::msg(format_args!("the lag report from broker {} cannot be read: {reason}", group.coordinator))
@@ -50,7 +50,7 @@ pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure>
 
 /// Returns a note if the report omits topics that the user is not authorized to describe.
 pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<String>, Failure> {
-    let count = report(group)?.and_then(|report| report["hidden_topics"].as_u64());
+    let count = parse_lag_report(group)?.and_then(|report| report["hidden_topics"].as_u64());
     Ok(count.map(|count| {
         format!("{count} more topics of group {} are hidden: you need Describe permission on them", group.id)
     }))
@@ -62,12 +62,12 @@ pub(super) fn topic_partition(part: &Value) -> TopicPartition {
     (part["topic"].as_str().unwrap_or_default().to_owned(), partition.unwrap_or(-1))
 }
 
-pub(super) async fn run(admin: &Admin, args: &Lag, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, args: &LagArgs, format: Format) -> Result<(), Failure> {
     let options = json!({"since_ms": args.since, "topic": args.topic}).to_string();
     let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options) };
     let group = admin.describe_group_with(&args.group, &extras).await;
     let group = group.map_err(|error| explain_group_error(&args.group, error))?;
-    let Some(mut report) = report(&group)? else {
+    let Some(mut report) = parse_lag_report(&group)? else {
         return Err(Failure::msg(format_args!(
             "the group coordinator (broker {}) keeps no lag history; Apache Kafka does not support it. Use `thalweg \
              group describe {}` for the current lag",
@@ -79,20 +79,20 @@ pub(super) async fn run(admin: &Admin, args: &Lag, format: Format) -> Result<(),
     }
     if format == Format::Json {
         report["group"] = json!(group.id);
-        return output::json(&report);
+        return output::print_json_line(&report);
     }
     summary_lines(&group.id, &report).into_iter().try_for_each(output::print_line)?;
     let rows = topic_rows(&report);
     if !rows.is_empty() {
         output::print_line("")?;
-        output::table(&["TOPIC", "RECORDS", "SECONDS", "LOST", "IN TRANSACTIONS"], &rows)?;
+        output::print_table(&["TOPIC", "RECORDS", "SECONDS", "LOST", "IN TRANSACTIONS"], &rows)?;
     }
     let rows = history_rows(&report, args.since);
     if rows.is_empty() {
         return output::print_line("\nno history yet: the coordinator samples lag once a minute");
     }
     output::print_line("")?;
-    output::table(&["SINCE", "RECORDS", "SECONDS", ""], &rows)
+    output::print_table(&["SINCE", "RECORDS", "SECONDS", ""], &rows)
 }
 
 fn filter_by_topic(report: &mut Value, topic: &str) {
@@ -137,7 +137,7 @@ fn topic_rows(report: &Value) -> Vec<Vec<String>> {
         records: u64,
         is_upper_bound: bool,
         seconds: Option<f64>,
-        lost_and_in_txn: [u64; 2],
+        lost_and_in_txn_counts: [u64; 2],
     }
     let mut topics: BTreeMap<&str, LagTotals> = BTreeMap::new();
     for one in report["partitions"].as_array().into_iter().flatten() {
@@ -145,13 +145,14 @@ fn topic_rows(report: &Value) -> Vec<Vec<String>> {
         sum.records += one["records"].as_u64().unwrap_or(0);
         sum.is_upper_bound |= one["is_upper_bound"] == true;
         sum.seconds = one["seconds"].as_f64().into_iter().chain(sum.seconds).reduce(f64::max);
-        for (sum, name) in sum.lost_and_in_txn.iter_mut().zip(["lost", "in_transactions"]) {
+        for (sum, name) in sum.lost_and_in_txn_counts.iter_mut().zip(["lost", "in_transactions"]) {
             *sum += one[name].as_u64().unwrap_or(0);
         }
     }
     let row = |(topic, sum): (&str, LagTotals)| {
-        let [lost, in_transactions] =
-            sum.lost_and_in_txn.map(|count| if count == 0 { "-".to_owned() } else { output::format_thousands(count) });
+        let [lost, in_transactions] = sum
+            .lost_and_in_txn_counts
+            .map(|count| if count == 0 { "-".to_owned() } else { output::format_thousands(count) });
         let records =
             format!("{}{}", if sum.is_upper_bound { "<=" } else { "" }, output::format_thousands(sum.records));
         vec![topic.to_owned(), records, format_seconds(sum.seconds), lost, in_transactions]
@@ -180,7 +181,7 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
     }
     // Each output row covers one time bucket. Round the bucket length down to a multiple of the history's sampling
     // interval.
-    let part_ms = (since_ms / ROWS / step_ms).max(1) * step_ms;
+    let part_ms = (since_ms / HISTORY_ROW_COUNT / step_ms).max(1) * step_ms;
     let mut parts: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
     for (at, (records, seconds)) in steps {
         let part = parts.entry(at.div_euclid(part_ms) * part_ms).or_default();

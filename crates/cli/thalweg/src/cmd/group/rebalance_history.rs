@@ -7,7 +7,7 @@ use client::GroupDescription;
 use serde_json::Value;
 
 /// Returns the rebalance history, newest first, or null if the coordinator keeps none.
-pub(super) fn value(group: &GroupDescription) -> Result<Value, Failure> {
+pub(super) fn history_json(group: &GroupDescription) -> Result<Value, Failure> {
     let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
     let mut history: Value = serde_json::from_str(json).map_err(|error| {
         Failure::msg(format_args!("the rebalance history from broker {} cannot be read: {error}", group.coordinator))
@@ -24,7 +24,7 @@ pub(super) fn print(group: &GroupDescription) -> Result<(), Failure> {
 }
 
 fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
-    let value = value(group)?;
+    let value = history_json(group)?;
     let coordinator = group.coordinator;
     Ok(match value.as_array().map(Vec::as_slice) {
         None => vec![
@@ -49,13 +49,13 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
             format!(
                 "{started}  no rebalance, generation {} continues with {}",
                 number("generation"),
-                output::plural(number("members"), "member")
+                output::format_count(number("members"), "member")
             )
         }
         Some(duration_ms) => format!(
             "{started}  rebalance to generation {} with {}, took {duration_ms} ms",
             number("generation"),
-            output::plural(number("members"), "member")
+            output::format_count(number("members"), "member")
         ),
         None => format!("{started}  rebalance in progress"),
     });

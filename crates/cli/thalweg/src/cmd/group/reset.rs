@@ -3,9 +3,9 @@
 use super::{explain_group_error, lag};
 use crate::cmd::topic::select_partitions;
 use crate::names;
-use crate::position::{Position, position};
+use crate::position::{Position, parse_position};
 use clap::Args;
-use cli_common::options::{Connection, Format};
+use cli_common::options::{ConnectionArgs, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
 use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
 #[derive(Args)]
-pub(crate) struct Reset {
+pub(crate) struct ResetOffsetsArgs {
     /// The group
     group: String,
     /// A topic, or some of its partitions; may be repeated
-    #[arg(long, short, alias = "topics", value_name = "TOPIC[:P,P..]", required_unless_present = "all_topics", value_parser = topic)]
-    topic: Vec<Topic>,
+    #[arg(long, short, alias = "topics", value_name = "TOPIC[:P,P..]", required_unless_present = "all_topics", value_parser = parse_topic_selection)]
+    topic: Vec<TopicSelection>,
     /// All partitions with committed offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
@@ -32,14 +32,14 @@ pub(crate) struct Reset {
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 }
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct ResetTarget {
     /// Reset to earliest, latest, an offset, -N for the last N, a duration ago such as 1h, or a time
-    #[arg(long, value_name = "WHERE", value_parser = position, allow_hyphen_values = true)]
+    #[arg(long, value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
     to: Option<Position>,
     /// Reset to the earliest offset
     #[arg(long)]
@@ -51,24 +51,24 @@ struct ResetTarget {
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
     /// Reset to the first record at or after this time, such as 2026-11-24T10:00Z or @1795514400000
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_arg)]
     to_datetime: Option<i64>,
     /// Shift by this many records; negative moves back
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
     /// Reset to the first record written within this long before now, such as 90s, 15m, 2h, 7d or P1DT2H
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_arg)]
     by_duration: Option<i64>,
 }
 
 /// A topic and selected partitions. An empty list means all partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Topic {
+pub(crate) struct TopicSelection {
     name: String,
     partitions: Vec<i32>,
 }
 
-impl Topic {
+impl TopicSelection {
     /// Returns the topic name if this argument refers to the whole topic, or `None` if it lists specific partitions.
     pub(super) fn name_if_all_partitions(&self) -> Option<String> {
         self.partitions.is_empty().then(|| self.name.clone())
@@ -84,7 +84,7 @@ pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure
     }
 }
 
-pub(super) fn topic(text: &str) -> Result<Topic, String> {
+pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, String> {
     let (name, partitions) = text.split_once(':').unwrap_or((text, ""));
     let number = |word: &str| word.trim().parse::<i32>().ok().filter(|number| *number >= 0);
     let read: Option<Vec<i32>> = match text.contains(':') {
@@ -92,16 +92,16 @@ pub(super) fn topic(text: &str) -> Result<Topic, String> {
         false => Some(Vec::new()),
     };
     match read {
-        Some(partitions) if !name.is_empty() => Ok(Topic { name: name.to_owned(), partitions }),
+        Some(partitions) if !name.is_empty() => Ok(TopicSelection { name: name.to_owned(), partitions }),
         _ => Err(format!("expected TOPIC or TOPIC:P,P.., got `{text}`")),
     }
 }
 
-fn time(text: &str) -> Result<i64, String> {
+fn parse_time_arg(text: &str) -> Result<i64, String> {
     parse_millis(text).ok_or_else(|| "expected a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
 }
 
-fn duration(text: &str) -> Result<i64, String> {
+fn parse_duration_arg(text: &str) -> Result<i64, String> {
     parse_duration_millis(text).ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
 }
 
@@ -114,7 +114,7 @@ struct PartitionOffsetReset {
     clamped_from: Option<i64>,
 }
 
-pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: Format) -> Result<(), Failure> {
     let group = &reset.group;
     require_empty_group(admin, group).await?;
     let is_share = is_share(admin, group).await?;
@@ -132,7 +132,7 @@ pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<
     let mut moved = Vec::new();
     for tp in selected {
         let from = committed.get(&tp).copied();
-        moved.push(target(admin, &reset.to, tp, from).await?);
+        moved.push(plan_partition_reset(admin, &reset.to, tp, from).await?);
     }
     if reset.execute && is_share {
         let offsets = moved.iter().map(|one| (one.topic_partition.clone(), one.new_offset)).collect();
@@ -163,7 +163,7 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
         Ok(found) => Err(Failure::msg(format_args!(
             "group {group} is in state {} with {}: stop all members first, or their commits would undo the reset",
             found.state,
-            output::plural(found.members.len(), "member")
+            output::format_count(found.members.len(), "member")
         ))),
         // A group that does not exist yet is not an error. When it is first used, it starts at the offsets set by this
         // command.
@@ -174,27 +174,30 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
 
 async fn selected_partitions(
     admin: &Admin,
-    reset: &Reset,
+    reset: &ResetOffsetsArgs,
     committed: &BTreeMap<TopicPartition, i64>,
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
     if reset.all_topics {
         return Ok(committed.keys().cloned().collect());
     }
-    partitions(admin, &reset.topic).await
+    resolve_partitions(admin, &reset.topic).await
 }
 
 /// Resolves topic arguments to topic-partitions.
-pub(super) async fn partitions(admin: &Admin, topics: &[Topic]) -> Result<BTreeSet<TopicPartition>, Failure> {
+pub(super) async fn resolve_partitions(
+    admin: &Admin,
+    topics: &[TopicSelection],
+) -> Result<BTreeSet<TopicPartition>, Failure> {
     let mut selected = BTreeSet::new();
-    for Topic { name, partitions } in topics {
-        let described = names::topic(admin, name).await?;
+    for TopicSelection { name, partitions } in topics {
+        let described = names::find_topic(admin, name).await?;
         selected
             .extend(select_partitions(&described, partitions)?.into_iter().map(|partition| (name.clone(), partition)));
     }
     Ok(selected)
 }
 
-async fn target(
+async fn plan_partition_reset(
     admin: &Admin,
     new_offset: &ResetTarget,
     topic_partition: TopicPartition,
@@ -241,7 +244,7 @@ async fn target(
 fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return moved.iter().try_for_each(|one| {
-            output::json(&json!({
+            output::print_json_line(&json!({
                 "topic": one.topic_partition.0, "partition": one.topic_partition.1, "from": one.old_offset, "to": one.new_offset, "executed": executed,
             }))
         });
@@ -250,7 +253,7 @@ fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Resu
         let from = one.old_offset.map_or("-".to_owned(), |from| from.to_string());
         vec![one.topic_partition.0.clone(), one.topic_partition.1.to_string(), from, one.new_offset.to_string()]
     };
-    output::table(&["TOPIC", "PARTITION", "FROM", "TO"], &moved.iter().map(row).collect::<Vec<_>>())?;
+    output::print_table(&["TOPIC", "PARTITION", "FROM", "TO"], &moved.iter().map(row).collect::<Vec<_>>())?;
     for one in moved {
         if let Some(requested) = one.clamped_from {
             let (topic, partition) = &one.topic_partition;
@@ -272,12 +275,13 @@ mod tests {
 
     #[test]
     fn parses_topics_with_and_without_partitions() {
-        let parsed =
-            |name: &str, partitions: &[i32]| Ok(Topic { name: name.to_owned(), partitions: partitions.to_vec() });
-        assert_eq!(topic("rides"), parsed("rides", &[]));
-        assert_eq!(topic("rides:0,2"), parsed("rides", &[0, 2]));
+        let parsed = |name: &str, partitions: &[i32]| {
+            Ok(TopicSelection { name: name.to_owned(), partitions: partitions.to_vec() })
+        };
+        assert_eq!(parse_topic_selection("rides"), parsed("rides", &[]));
+        assert_eq!(parse_topic_selection("rides:0,2"), parsed("rides", &[0, 2]));
         for bad in ["", ":1", "rides:", "rides:x", "rides:-1", "rides:1,"] {
-            assert!(topic(bad).is_err(), "{bad}");
+            assert!(parse_topic_selection(bad).is_err(), "{bad}");
         }
     }
 }

@@ -41,7 +41,7 @@ impl fmt::Display for NodeImplementation {
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct NodeInfo {
     pub(super) id: i32,
     /// The node's address, for display.
     pub(super) address: String,
@@ -59,7 +59,7 @@ pub(super) struct Member {
 
 /// The settings of a topic that determine its availability during a node restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Topic {
+pub(super) struct TopicReplication {
     pub(super) name: String,
     /// The lowest replica count of any partition.
     pub(super) replicas: usize,
@@ -70,8 +70,8 @@ pub(super) struct Topic {
 /// A snapshot of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterInventory {
-    pub(super) members: Vec<Member>,
-    pub(super) topics: Vec<Topic>,
+    pub(super) members: Vec<NodeInfo>,
+    pub(super) topics: Vec<TopicReplication>,
     pub(super) problems: Vec<HealthProblem>,
     /// Number of partitions being reassigned.
     pub(super) reassignment_count: usize,
@@ -86,12 +86,12 @@ impl ClusterInventory {
             let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker.id))).await;
             let served = admin.api_versions(broker.id).await;
             let is_before_4_4 = served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
-            members.push(Member { is_before_4_4, ..member(&quorum, broker.id, broker.address(), configs) });
+            members.push(NodeInfo { is_before_4_4, ..build_node_info(&quorum, broker.id, broker.address(), configs) });
         }
         for (id, endpoints) in &quorum.controllers {
             if let Some(at) = endpoints.first().filter(|_| members.iter().all(|member| member.id != *id)) {
                 let configs = admin.describe_controller_configs(*id, at).await;
-                members.push(member(&quorum, *id, format!("{}:{}", at.host, at.port), configs));
+                members.push(build_node_info(&quorum, *id, format!("{}:{}", at.host, at.port), configs));
             }
         }
         let mut topics = Vec::new();
@@ -101,7 +101,7 @@ impl ClusterInventory {
             let min_insync_replicas =
                 min_insync_replicas.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or(1);
             let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
-            topics.push(Topic { name: topic.name, replicas, min_insync_replicas });
+            topics.push(TopicReplication { name: topic.name, replicas, min_insync_replicas });
         }
         let (problems, reassignment_count) = (admin.check_health().await?.problems, admin.reassignments().await?.len());
         Ok(ClusterInventory { members, topics, problems, reassignment_count })
@@ -109,18 +109,23 @@ impl ClusterInventory {
 
     /// Returns the next node to migrate to the `target` implementation. The active controller is migrated last, so that
     /// only one controller election is needed.
-    pub(super) fn next(&self, target: NodeImplementation) -> Option<&Member> {
+    pub(super) fn next_node_to_migrate(&self, target: NodeImplementation) -> Option<&NodeInfo> {
         let left = self.members.iter().filter(|member| member.implementation != Some(target));
         left.min_by_key(|member| (member.is_active_controller, member.is_voter, member.id))
     }
 
     /// Returns whether `node` runs `implementation`.
-    pub(super) fn has(&self, node: i32, implementation: NodeImplementation) -> bool {
+    pub(super) fn node_runs(&self, node: i32, implementation: NodeImplementation) -> bool {
         self.members.iter().any(|member| member.id == node && member.implementation == Some(implementation))
     }
 }
 
-fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<Vec<ConfigEntry>, Error>) -> Member {
+fn build_node_info(
+    quorum: &QuorumDescription,
+    id: i32,
+    address: String,
+    configs: Result<Vec<ConfigEntry>, Error>,
+) -> NodeInfo {
     let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond")).ok();
     let implementation = configs.as_ref().map(|configs| {
         let is_ours = configs.iter().any(|entry| entry.name == THALWEG_ONLY_CONFIG);
@@ -130,7 +135,7 @@ fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<
         let in_file = entry.synonyms.iter().find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG)?;
         Some((in_file.name.clone(), in_file.value.clone()?))
     });
-    Member {
+    NodeInfo {
         id,
         address,
         implementation,

@@ -1,7 +1,7 @@
 //! Preflight checks that determine whether a cluster can be migrated without disrupting clients. Each failed check
 //! includes the command that fixes it. This module does no I/O.
 
-use super::inventory::{ClusterInventory, Member, NodeImplementation, Topic};
+use super::inventory::{ClusterInventory, NodeImplementation, NodeInfo, TopicReplication};
 use config::{NodeConfig, Properties};
 
 /// A failed preflight check.
@@ -20,7 +20,7 @@ impl PreflightFailure {
 
 /// Runs the preflight checks and returns those that fail. If `with_pauses` is true, skips the checks for problems whose
 /// only effect is that clients have to wait while a node restarts.
-pub(super) fn find(
+pub(super) fn run_checks(
     inventory: &ClusterInventory,
     target: NodeImplementation,
     with_pauses: bool,
@@ -53,14 +53,14 @@ pub(super) fn find(
     found
 }
 
-fn check_release(member: &Member) -> Option<PreflightFailure> {
+fn check_release(member: &NodeInfo) -> Option<PreflightFailure> {
     let reason = "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
     let fix = "upgrade all nodes to Apache Kafka 4.4 first";
     member.is_before_4_4.then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
 }
 
 /// Returns the errors that Thalweg would report when started with the node's config file.
-fn check_config_file(member: &Member) -> Vec<PreflightFailure> {
+fn check_config_file(member: &NodeInfo) -> Vec<PreflightFailure> {
     let mut properties = Properties::default();
     member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     let config_error = NodeConfig::from_properties(&properties).err().filter(|_| !member.set.is_empty());
@@ -69,8 +69,8 @@ fn check_config_file(member: &Member) -> Vec<PreflightFailure> {
     config_error.into_iter().flatten().map(|reason| PreflightFailure::new(&*subject, reason, fix)).collect()
 }
 
-fn check_topic(topic: &Topic, brokers: &[i32]) -> Option<PreflightFailure> {
-    let Topic { name, replicas, min_insync_replicas } = topic;
+fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFailure> {
+    let TopicReplication { name, replicas, min_insync_replicas } = topic;
     let subject = format!("topic {name}");
     if *replicas < 2 && brokers.len() > 1 {
         let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
@@ -105,11 +105,11 @@ fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PreflightFailure, find};
-    use crate::cmd::migration::inventory::{ClusterInventory, Member, NodeImplementation, Topic};
+    use super::{PreflightFailure, run_checks};
+    use crate::cmd::migration::inventory::{ClusterInventory, NodeImplementation, NodeInfo, TopicReplication};
     use client::HealthProblem;
 
-    fn member(id: i32) -> Member {
+    fn member(id: i32) -> NodeInfo {
         let listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
         let set = [
             ("process.roles", "broker,controller"),
@@ -119,7 +119,7 @@ mod tests {
             ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
             ("log.dirs", "/d"),
         ];
-        Member {
+        NodeInfo {
             id,
             address: format!("{id}.example:9092"),
             implementation: Some(NodeImplementation::Kafka),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     fn healthy_inventory() -> ClusterInventory {
-        let topic = Topic { name: "rides".to_owned(), replicas: 3, min_insync_replicas: 2 };
+        let topic = TopicReplication { name: "rides".to_owned(), replicas: 3, min_insync_replicas: 2 };
         ClusterInventory {
             members: (1..=3).map(member).collect(),
             topics: vec![topic],
@@ -143,9 +143,9 @@ mod tests {
     #[test]
     fn active_controller_is_migrated_last() {
         let mut inventory = healthy_inventory();
-        assert_eq!(find(&inventory, NodeImplementation::Thalweg, false), []);
+        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, false), []);
         let mut order = Vec::new();
-        while let Some(next) = inventory.next(NodeImplementation::Thalweg).map(|next| next.id) {
+        while let Some(next) = inventory.next_node_to_migrate(NodeImplementation::Thalweg).map(|next| next.id) {
             order.push(next);
             inventory
                 .members
@@ -154,7 +154,11 @@ mod tests {
                 .for_each(|one| one.implementation = Some(NodeImplementation::Thalweg));
         }
         assert_eq!(order, [2, 3, 1]);
-        assert_eq!(inventory.next(NodeImplementation::Kafka).map(|next| next.id), Some(2), "next node for a rollback");
+        assert_eq!(
+            inventory.next_node_to_migrate(NodeImplementation::Kafka).map(|next| next.id),
+            Some(2),
+            "next node for a rollback"
+        );
     }
 
     #[test]
@@ -170,9 +174,9 @@ mod tests {
         inventory.members[1].set.insert("authorizer.class.name".to_owned(), "com.example.Own".to_owned());
         inventory.members.pop();
         for (name, replicas, min_insync_replicas) in [("single", 1, 1), ("strict", 3, 3)] {
-            inventory.topics.push(Topic { name: name.to_owned(), replicas, min_insync_replicas });
+            inventory.topics.push(TopicReplication { name: name.to_owned(), replicas, min_insync_replicas });
         }
-        let found = find(&inventory, NodeImplementation::Thalweg, false);
+        let found = run_checks(&inventory, NodeImplementation::Thalweg, false);
         let abouts: Vec<&str> = found.iter().map(|failure| failure.subject.as_str()).collect();
         let expected = [
             "broker 9",
@@ -189,6 +193,6 @@ mod tests {
         assert_eq!(fix_at(5), "`thalweg config set --topic strict min.insync.replicas=2`");
         let PreflightFailure { reason, .. } = &found[3];
         assert!(reason.contains("com.example.Own") || reason.contains("authorizer.class.name"), "{reason}");
-        assert_eq!(find(&inventory, NodeImplementation::Thalweg, true).len(), 4, "downtime was accepted");
+        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, true).len(), 4, "downtime was accepted");
     }
 }

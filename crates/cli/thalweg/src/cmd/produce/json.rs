@@ -7,7 +7,7 @@ type Headers = Vec<(String, Option<Vec<u8>>)>;
 
 /// A parsed record.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Read {
+pub(super) struct JsonRecord {
     pub(super) partition: Option<i32>,
     pub(super) timestamp_ms: Option<i64>,
     pub(super) key: Option<Vec<u8>>,
@@ -15,20 +15,20 @@ pub(super) struct Read {
     headers: Headers,
 }
 
-impl Read {
+impl JsonRecord {
     pub(super) fn headers(&self) -> impl Iterator<Item = Header<'_>> {
         self.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() })
     }
 }
 
 /// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
-pub(super) fn read(line: &[u8]) -> Result<Read, String> {
+pub(super) fn parse_json_record(line: &[u8]) -> Result<JsonRecord, String> {
     let value: Value = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
     if !fields.contains_key("value") {
         return Err("missing `value` field; use null for a tombstone".to_owned());
     }
-    let mut read = Read::default();
+    let mut read = JsonRecord::default();
     for (name, value) in &fields {
         match name.as_str() {
             // Ignore the topic and offset that the record was consumed from, because it gets a new topic and offset
@@ -36,8 +36,8 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
             "topic" | "offset" => {}
             "partition" => read.partition = Some(parse_number(name, value)?),
             "timestamp" => read.timestamp_ms = Some(parse_number(name, value)?),
-            "key" => read.key = bytes(name, value)?,
-            "value" => read.value = bytes(name, value)?,
+            "key" => read.key = parse_bytes(name, value)?,
+            "value" => read.value = parse_bytes(name, value)?,
             "headers" => read.headers = parse_headers(value)?,
             _ => {
                 let known = "topic, partition, offset, timestamp, key, value, headers";
@@ -54,7 +54,7 @@ fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String>
 }
 
 /// Parses a string, `{"hex": ".."}` for arbitrary bytes, or null.
-fn bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+fn parse_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
     let hex = |fields: &Map<String, Value>| {
         let digits = fields.get("hex").filter(|_| fields.len() == 1)?.as_str()?;
         let digit = |c: char| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
@@ -77,20 +77,20 @@ fn parse_headers(value: &Value) -> Result<Headers, String> {
     let header = |header: &Value| {
         let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid_error)?;
         let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid_error)?;
-        Ok((key.to_owned(), bytes("value", fields.get("value").ok_or_else(invalid_error)?)?))
+        Ok((key.to_owned(), parse_bytes("value", fields.get("value").ok_or_else(invalid_error)?)?))
     };
     value.as_array().ok_or_else(invalid_error)?.iter().map(header).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::read;
+    use super::parse_json_record;
 
     #[test]
     fn parses_hex_bytes_nulls_and_repeated_headers() {
         let line = br#"{"topic":"t","partition":3,"offset":7,"timestamp":17,"key":null,"value":{"hex":"00fF"},
             "headers":[{"key":"h","value":"\u00e9"},{"key":"h","value":null}]}"#;
-        let record = read(line).expect("the line should parse");
+        let record = parse_json_record(line).expect("the line should parse");
         assert_eq!((record.partition, record.timestamp_ms), (Some(3), Some(17)));
         assert_eq!((&record.key, record.value.as_deref()), (&None, Some(&[0, 255][..])));
         let headers: Vec<_> = record.headers().map(|header| (header.key, header.value)).collect();
@@ -111,7 +111,7 @@ mod tests {
             (r#"{"value":"a","headers":{"a":"b"}}"#, "a list of"),
             (r#"{"value":"a","partition":3000000000}"#, "must be an integer"),
         ] {
-            let error = read(line.as_bytes()).expect_err(line);
+            let error = parse_json_record(line.as_bytes()).expect_err(line);
             assert!(error.contains(reason), "{line}: {error}");
         }
     }

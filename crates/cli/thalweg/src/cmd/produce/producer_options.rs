@@ -73,7 +73,7 @@ fn check_level(compression: Compression) -> Result<(), Failure> {
     let row = config::topic_row(&format!("compression.{name}.level"));
     let row = row
         .ok_or_else(|| Failure::msg(format!("{name} compression does not support levels: omit --compression-level")))?;
-    row.check(&level.to_string()).map_err(Failure::msg)
+    row.validate_value(&level.to_string()).map_err(Failure::msg)
 }
 
 #[cfg(test)]

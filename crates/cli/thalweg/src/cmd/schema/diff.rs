@@ -39,7 +39,10 @@ fn print_compatibility(
     writer: &Version,
     roles: ReaderWriterLabels,
 ) -> Result<(), Failure> {
-    let (new, old) = (state.schema(reader).map_err(to_failure)?, state.schema(writer).map_err(to_failure)?);
+    let (new, old) = (
+        state.parse_version_schema(reader).map_err(to_failure)?,
+        state.parse_version_schema(writer).map_err(to_failure)?,
+    );
     let (reader, writer) = (reader.version, writer.version);
     match new.find_incompatibilities(&old, roles) {
         None => print_line(format_args!("version {reader} and version {writer} have different schema types")),

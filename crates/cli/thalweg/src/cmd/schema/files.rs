@@ -2,7 +2,7 @@
 
 use super::to_failure;
 use clap::Args;
-use cli_common::output::{Failure, json};
+use cli_common::output::{Failure, print_json_line};
 use schema_formats::SchemaType;
 use schema_formats::registry::{Change, ListFilter, NewSchema, Reference, State, Version};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// A schema file to register or check.
 #[derive(Args, Clone)]
-pub(crate) struct Source {
+pub(crate) struct SchemaFileArgs {
     /// The subject: TOPIC-value or TOPIC-key
     pub(super) subject: String,
     /// Schema file; `-` for standard input
@@ -41,7 +41,7 @@ fn parse_reference(text: &str) -> Result<Reference, String> {
     Ok(Reference { name: name.to_owned(), subject: subject.to_owned(), version })
 }
 
-impl Source {
+impl SchemaFileArgs {
     pub(super) fn read(&self) -> Result<NewSchema, Failure> {
         read_schema(&self.file, self.kind, self.reference.clone())
     }
@@ -65,10 +65,10 @@ pub(super) fn read_schema(
             file.display()
         ))
     })?;
-    Ok(NewSchema { text: read(file)?, kind: Some(kind.name().to_owned()), references, ..NewSchema::default() })
+    Ok(NewSchema { text: read_text(file)?, kind: Some(kind.name().to_owned()), references, ..NewSchema::default() })
 }
 
-fn read(file: &Path) -> Result<String, Failure> {
+fn read_text(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     let read = match file.as_os_str() == "-" {
         true => std::io::stdin().read_to_string(&mut text).map(drop),
@@ -105,7 +105,7 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
             if let Some(fields) = schema.as_object_mut() {
                 ["guid", "ts", "deleted"].iter().for_each(|name| drop(fields.shift_remove(*name)));
             }
-            json(&schema)?;
+            print_json_line(&schema)?;
         }
         left = later;
     }
@@ -114,8 +114,8 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
 
 /// Reads a file written by `thalweg schema export` and returns the registry changes that register its schemas. The
 /// changes put each subject in IMPORT mode while its schemas are registered.
-pub(super) fn import(file: &Path) -> Result<Vec<Change>, Failure> {
-    let text = read(file)?;
+pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<Change>, Failure> {
+    let text = read_text(file)?;
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {

@@ -1,6 +1,6 @@
 //! Schema-based decoding for `consume` and encoding for `produce`.
 
-use super::{change, files, to_failure};
+use super::{files, to_failure, write_registry_change};
 use clap::Args;
 use cli_common::output::Failure;
 use client::Client;
@@ -44,7 +44,7 @@ impl DecodeArgs {
             return Ok(None);
         }
         let registry_reader = match self.decode {
-            true => Some(RefCell::new(Reader::new(schema_registry::load(client).await?))),
+            true => Some(RefCell::new(Reader::new(schema_registry::load_schemas(client).await?))),
             false => None,
         };
         Ok(Some(Decoder { registry_reader, key, value }))
@@ -57,7 +57,7 @@ impl Decoder {
     pub(crate) fn with_decoded(&self, tp: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
         let header = |name: &str| record.headers().find(|(key, _)| key == name).and_then(|(_, value)| value);
         let json = |label: &str, bytes: Option<&[u8]>, local_schema: &Option<Schema>, name: &str| {
-            let read = self.read(bytes?, local_schema.as_ref(), header(name));
+            let read = self.decode_to_json(bytes?, local_schema.as_ref(), header(name));
             read.unwrap_or_else(|reason| {
                 eprintln!(
                     "thalweg: failed to decode the {label} at offset {} of {}-{}; printing it unchanged: {reason}",
@@ -74,14 +74,15 @@ impl Decoder {
         print(&decoded);
     }
 
-    fn read(
+    fn decode_to_json(
         &self,
         bytes: &[u8],
         local_schema: Option<&Schema>,
         header: Option<&[u8]>,
     ) -> Result<Option<String>, String> {
-        let text =
-            |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|reason| reason.0);
+        let text = |read: Result<Value, schema_formats::ValidationError>| {
+            read.map(|json| json.to_string()).map_err(|reason| reason.0)
+        };
         if let Some(schema) = local_schema {
             return match schema {
                 // Protobuf data without a schema ID also lacks the message indexes of the wire format, so decode it as
@@ -129,7 +130,7 @@ impl EncodeArgs {
         let mut encoder = Encoder::default();
         for (requested, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
             let Some(requested) = requested else { continue };
-            let found = find(client, requested, &format!("{topic}-{suffix}")).await?;
+            let found = find_or_register_schema(client, requested, &format!("{topic}-{suffix}")).await?;
             *(if suffix == "key" { &mut encoder.key } else { &mut encoder.value }) = Some(found);
         }
         Ok(encoder)
@@ -137,12 +138,19 @@ impl EncodeArgs {
 }
 
 /// Looks up a schema by subject. If `requested` is a file, registers it under `subject` first.
-async fn find(client: &Client, requested: &str, subject: &str) -> Result<(i32, Arc<Schema>), Failure> {
+async fn find_or_register_schema(
+    client: &Client,
+    requested: &str,
+    subject: &str,
+) -> Result<(i32, Arc<Schema>), Failure> {
     let (name, version) = match Path::new(requested).is_file() {
         true => {
             let schema = files::read_schema(Path::new(requested), None, Vec::new())?;
-            let reply =
-                change(client, Change::Register { subject: subject.to_owned(), schema, normalize: false }).await?;
+            let reply = write_registry_change(
+                client,
+                Change::Register { subject: subject.to_owned(), schema, normalize: false },
+            )
+            .await?;
             let version = reply["version"].as_i64().and_then(|version| i32::try_from(version).ok());
             (subject, version.map_or(VersionSelector::Latest, VersionSelector::Number))
         }
@@ -151,18 +159,18 @@ async fn find(client: &Client, requested: &str, subject: &str) -> Result<(i32, A
             _ => (requested, VersionSelector::Latest),
         },
     };
-    let state: State = schema_registry::load(client).await?;
+    let state: State = schema_registry::load_schemas(client).await?;
     let version = state.version(name, version, false).map_err(to_failure)?;
-    Ok((version.id, Arc::new(state.schema(version).map_err(to_failure)?)))
+    Ok((version.id, Arc::new(state.parse_version_schema(version).map_err(to_failure)?)))
 }
 
 impl Encoder {
-    pub(crate) fn key(&self, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn encode_key(&self, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         encode(self.key.as_ref(), key)
             .map_err(|reason| Failure::msg(format!("failed to encode a record key: {reason}")))
     }
 
-    pub(crate) fn value(&self, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn encode_value(&self, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         encode(self.value.as_ref(), value)
             .map_err(|reason| Failure::msg(format!("failed to encode a record value: {reason}")))
     }
@@ -176,6 +184,6 @@ fn encode(schema: Option<&(i32, Arc<Schema>)>, text: Option<&[u8]>) -> Result<Op
     let json = json.map_err(|_| "the input is neither JSON nor UTF-8 text".to_owned())?;
     schema
         .encode(&json, JsonForm::HumanReadable)
-        .map(|data| Some(wire::frame(*id, &data)))
+        .map(|data| Some(wire::prefix_with_schema_id(*id, &data)))
         .map_err(|reason| format!("{reason}: {json}"))
 }

@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime};
 
 /// File names of the CA's certificate and key.
 pub(super) const CA_CERT_FILE: &str = "ca.pem";
-pub(super) const KEY: &str = "ca-key.pem";
+pub(super) const CA_KEY_FILE: &str = "ca-key.pem";
 
-const NAME: &str = "Thalweg cluster CA";
+const CA_COMMON_NAME: &str = "Thalweg cluster CA";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long the CA certificate and the certificates that it issues are valid, in days. There is no revocation list, so
 /// use ACLs to revoke a user's access before the certificate expires.
@@ -26,15 +26,16 @@ pub(super) struct CertificateAuthority {
     certificate: String,
 }
 
-fn failed(error: rcgen::Error) -> Failure {
+fn certificate_failure(error: rcgen::Error) -> Failure {
     Failure::msg(format!("failed to create a certificate: {error}"))
 }
 
 impl CertificateAuthority {
     /// Generates a new certificate authority.
     pub(super) fn new() -> Result<CertificateAuthority, Failure> {
-        let (key, parameters) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?, Self::ca_params()?);
-        let certificate = parameters.self_signed(&key).map_err(failed)?.pem();
+        let (key, parameters) =
+            (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?, Self::ca_params()?);
+        let certificate = parameters.self_signed(&key).map_err(certificate_failure)?.pem();
         Ok(CertificateAuthority { issuer: Issuer::new(parameters, key), certificate })
     }
 
@@ -47,12 +48,12 @@ impl CertificateAuthority {
                 Failure::msg(format!("{}: {error}; create it with `thalweg security init`", path.display()))
             })
         };
-        let key = KeyPair::from_pem(&read(KEY)?).map_err(failed)?;
+        let key = KeyPair::from_pem(&read(CA_KEY_FILE)?).map_err(certificate_failure)?;
         Ok(CertificateAuthority { issuer: Issuer::new(Self::ca_params()?, key), certificate: read(CA_CERT_FILE)? })
     }
 
     fn ca_params() -> Result<CertificateParams, Failure> {
-        let mut parameters = cert_params(NAME, CA_VALIDITY_DAYS, Vec::new())?;
+        let mut parameters = cert_params(CA_COMMON_NAME, CA_VALIDITY_DAYS, Vec::new())?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(parameters)
@@ -64,14 +65,14 @@ impl CertificateAuthority {
     }
 
     /// Returns the CA private key in PEM format.
-    pub(super) fn key(&self) -> String {
+    pub(super) fn private_key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
     /// Issues a certificate for a user or a node. Returns the private key, the certificate and the CA certificate in
     /// PEM format. For a node, `host` is the name that clients and other nodes use to connect to it.
     pub(super) fn issue(&self, name: &str, host: Option<&str>) -> Result<String, Failure> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?;
         let mut hosts: Vec<String> = host.map(str::to_owned).into_iter().collect();
         if host == Some("localhost") {
             hosts.extend(["127.0.0.1".to_owned(), "::1".to_owned()]);
@@ -85,13 +86,13 @@ impl CertificateAuthority {
             // and connects to other nodes.
             parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let certificate = parameters.signed_by(&key, &self.issuer).map_err(failed)?;
+        let certificate = parameters.signed_by(&key, &self.issuer).map_err(certificate_failure)?;
         Ok(format!("{}{}{}", key.serialize_pem(), certificate.pem(), self.certificate))
     }
 }
 
 fn cert_params(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
-    let mut parameters = CertificateParams::new(hosts).map_err(failed)?;
+    let mut parameters = CertificateParams::new(hosts).map_err(certificate_failure)?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms().unsigned_abs());

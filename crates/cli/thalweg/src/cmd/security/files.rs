@@ -8,16 +8,16 @@ use std::path::Path;
 
 /// The name of the file that stores the node addresses. `thalweg security user` reads it to write the client config of
 /// each new user.
-pub(super) const BOOTSTRAP: &str = "bootstrap";
+pub(super) const BOOTSTRAP_FILE: &str = "bootstrap";
 
 /// Port for clients and other brokers.
-const PORT: u16 = 9092;
+const BROKER_PORT: u16 = 9092;
 /// Controller port in a multi-node cluster.
 const CONTROLLER_PORT: u16 = 9093;
 
 /// Returns the `bootstrap.servers` value.
-pub(super) fn bootstrap(hosts: &[String]) -> String {
-    hosts.iter().map(|host| address(host, PORT)).collect::<Vec<_>>().join(",")
+pub(super) fn bootstrap_servers(hosts: &[String]) -> String {
+    hosts.iter().map(|host| address(host, BROKER_PORT)).collect::<Vec<_>>().join(",")
 }
 
 fn address(host: &str, port: u16) -> String {
@@ -27,17 +27,17 @@ fn address(host: &str, port: u16) -> String {
 /// Returns the configuration of node `id` (1-based).
 pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &str) -> String {
     let node_host = &hosts[id - 1];
-    let stores = stores(dir, &format!("node-{id}"));
+    let stores = format_store_configs(dir, &format!("node-{id}"));
     let quorum = match hosts.len() {
         1 => format!(
-            "listeners=SSL://:{PORT}\noffsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+            "listeners=SSL://:{BROKER_PORT}\noffsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
              share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n"
         ),
         _ => {
             let voter = |(at, host): (usize, &String)| format!("{}@{}", at + 1, address(host, CONTROLLER_PORT));
             let voters = hosts.iter().enumerate().map(voter).collect::<Vec<_>>().join(",");
             format!(
-                "listeners=SSL://:{PORT},CONTROLLER://:{CONTROLLER_PORT}\ncontroller.listener.names=CONTROLLER\n\
+                "listeners=SSL://:{BROKER_PORT},CONTROLLER://:{CONTROLLER_PORT}\ncontroller.listener.names=CONTROLLER\n\
                  listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL\ncontroller.quorum.voters={voters}\n"
             )
         }
@@ -50,16 +50,16 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
          name.\nssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n# Users can \
          do only what their ACLs allow. Super users can do \
          everything.\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:{admin}{nodes}\n",
-        address(node_host, PORT)
+        address(node_host, BROKER_PORT)
     )
 }
 
 /// Returns a user's client configuration.
 pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String {
-    format!("bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n{}", stores(dir, name))
+    format!("bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n{}", format_store_configs(dir, name))
 }
 
-fn stores(dir: &Path, name: &str) -> String {
+fn format_store_configs(dir: &Path, name: &str) -> String {
     let path = |file: &str| dir.join(file).display().to_string().replace('\\', "\\\\");
     let (own_pem, trusted) = (path(&format!("{name}.pem")), path(authority::CA_CERT_FILE));
     format!(
@@ -68,7 +68,7 @@ fn stores(dir: &Path, name: &str) -> String {
 }
 
 /// Writes a world-readable file.
-pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
+pub(super) fn write_world_readable(path: &Path, text: &str) -> Result<(), Failure> {
     write_with_mode(path, text, 0o644)
 }
 

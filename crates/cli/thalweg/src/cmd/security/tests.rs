@@ -3,9 +3,9 @@ use config::{NodeConfig, Properties};
 use std::os::unix::fs::PermissionsExt;
 use test_util::TempDir;
 
-fn init(dir: &Path, hosts: &[&str]) -> Init {
+fn init(dir: &Path, hosts: &[&str]) -> InitArgs {
     let host = hosts.iter().map(|host| (*host).to_owned()).collect();
-    Init { host, admin: "admin".to_owned(), dir: dir.to_path_buf() }
+    InitArgs { host, admin: "admin".to_owned(), dir: dir.to_path_buf() }
 }
 
 fn error_message(result: Result<(), Failure>) -> String {
@@ -36,7 +36,8 @@ fn every_node_gets_a_valid_config() {
 fn private_keys_are_readable_only_by_their_owner() {
     let scratch = TempDir::new("security-modes");
     run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
-    run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("the user should be created");
+    run(&SecurityCommand::User { name: "alice".to_owned(), dir: scratch.to_path_buf() })
+        .expect("the user should be created");
     for (file, expected) in
         [("ca-key.pem", 0o600), ("node-1.pem", 0o600), ("admin.pem", 0o600), ("alice.pem", 0o600), ("ca.pem", 0o644)]
     {
@@ -54,7 +55,7 @@ fn existing_files_are_not_overwritten() {
     assert!(
         error_message(run_init(&init(&scratch, &["localhost"]))).contains("already contains a certificate authority")
     );
-    let again = Security::User { name: "admin".to_owned(), dir: scratch.to_path_buf() };
+    let again = SecurityCommand::User { name: "admin".to_owned(), dir: scratch.to_path_buf() };
     assert!(error_message(run(&again)).contains("cannot write"));
 }
 

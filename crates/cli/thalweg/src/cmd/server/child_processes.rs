@@ -33,7 +33,7 @@ const BIND_BACKOFF: Duration = Duration::from_millis(20);
 const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
 
 /// A kind of child process.
-struct Process {
+struct ChildProcessKind {
     name: &'static str,
     subcommand: &'static str,
     memory_config: &'static str,
@@ -42,7 +42,7 @@ struct Process {
     ports: &'static [(Port, &'static str, &'static str)],
 }
 
-const HTTP_SERVICES: Process = Process {
+const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
     name: "services",
     subcommand: "services",
     memory_config: "thalweg.services.memory.max.bytes",
@@ -53,7 +53,7 @@ const HTTP_SERVICES: Process = Process {
     ],
 };
 
-const SQL: Process = Process {
+const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     name: "sql",
     subcommand: "supervised",
     memory_config: "thalweg.sql.memory.max.bytes",
@@ -65,7 +65,9 @@ const SQL: Process = Process {
 pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
     let host = node.service_host();
     let config = host.config();
-    let is_enabled = |process: &Process| process.ports.iter().any(|(_, name, _)| value(&config, name).is_some());
+    let is_enabled = |process: &ChildProcessKind| {
+        process.ports.iter().any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
+    };
     let mut specs = Vec::new();
     if is_enabled(&HTTP_SERVICES) {
         console_settings(&|name| config.value(name), &cluster_access(&host))?;
@@ -74,15 +76,15 @@ pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Fa
         let settings = names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))).collect();
         specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, settings)?);
     }
-    if is_enabled(&SQL) {
-        if value(&config, "thalweg.sql.listen").is_none() {
+    if is_enabled(&SQL_SERVER) {
+        if non_empty_config_value(&config, "thalweg.sql.listen").is_none() {
             return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
         }
         let settings = [("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?)].into();
-        specs.push(SQL.process_spec(cli_common::sql::executable_path()?, &host, log, settings)?);
+        specs.push(SQL_SERVER.process_spec(cli_common::sql::executable_path()?, &host, log, settings)?);
     }
     let supervisors: Vec<Supervisor> = specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
-    supervisors.iter().for_each(|supervisor| node.report_service(supervisor.status()));
+    supervisors.iter().for_each(|supervisor| node.report_service(supervisor.status_reporter()));
     Ok(supervisors)
 }
 
@@ -92,10 +94,10 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
     let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
     let url = listener.to_string();
     let launch = LaunchConfig {
-        access: ClusterAccess::open(bootstrap),
+        access: ClusterAccess::unsecured(bootstrap),
         settings: BTreeMap::new(),
         memory_bytes_max: 1 << 30,
-        connections_per_address: http_server::Limits::default().connections_per_address,
+        connections_per_address: http_server::ListenerLimits::default().max_connections_per_address,
         is_audited: false,
         salt_seed: String::new(),
     };
@@ -118,20 +120,20 @@ fn current_executable() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|error| Failure::msg(format!("cannot find this executable: {error}")))
 }
 
-fn value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c str> {
+fn non_empty_config_value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c str> {
     config.value(name).filter(|value| !value.is_empty())
 }
 
 fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {
     let default = || config.metadata_log_dir.join(DEFAULT_SQL_STATE_DIR).display().to_string();
-    let dir = value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
+    let dir = non_empty_config_value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
     match std::fs::create_dir_all(&dir) {
         Ok(()) => Ok(dir),
         Err(error) => Err(Failure::msg(format!("cannot create {dir}: {error}; set thalweg.sql.state.dir"))),
     }
 }
 
-impl Process {
+impl ChildProcessKind {
     fn process_spec(
         &self,
         executable: PathBuf,
@@ -146,11 +148,11 @@ impl Process {
             settings,
             memory_bytes_max: number(self.memory_config),
             connections_per_address: number("thalweg.services.max.connections.per.ip"),
-            is_audited: value(&config, "thalweg.audit.log").is_some(),
+            is_audited: non_empty_config_value(&config, "thalweg.audit.log").is_some(),
             salt_seed: network::random_hex(),
         };
         let listeners = self.bind(&config, &launch.access)?;
-        let (node, host) = (Arc::new(Host(host.clone())), host.clone());
+        let (node, host) = (Arc::new(ServiceHostAdapter(host.clone())), host.clone());
         Ok(ProcessSpec {
             name: self.name,
             program: executable,
@@ -172,17 +174,18 @@ impl Process {
         let http = ListenerOptions {
             tls: access.tls_server()?,
             has_authentication: access.logins.is_some(),
-            allow_insecure: config
+            allow_unauthenticated_remote: config
                 .value("thalweg.insecure.listeners")
                 .is_some_and(|set| set.eq_ignore_ascii_case("true")),
             ..ListenerOptions::default()
         };
         // The Postgres protocol negotiates TLS itself, and authenticates with SCRAM.
         let has_authentication = access.anonymous != AnonymousAccess::Trusted;
-        let postgres = ListenerOptions { has_authentication, protects_passwords: true, ..ListenerOptions::default() };
+        let postgres =
+            ListenerOptions { has_authentication, is_password_safe_without_tls: true, ..ListenerOptions::default() };
         let mut listeners = Vec::new();
         for (port, name, title) in self.ports {
-            let Some(address) = value(config, name) else { continue };
+            let Some(address) = non_empty_config_value(config, name) else { continue };
             let listener = bind_with_retry(address, if *port == Port::Postgres { &postgres } else { &http })?;
             let address = if *port == Port::Postgres { listener.address().to_string() } else { listener.to_string() };
             tracing::info!(address, "{title}");
@@ -245,9 +248,9 @@ fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     }
 }
 
-struct Host(ServiceHost);
+struct ServiceHostAdapter(ServiceHost);
 
-impl NodeApi for Host {
+impl NodeApi for ServiceHostAdapter {
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         self.0.authorize(api, action)
     }

@@ -36,7 +36,7 @@ pub(super) fn run(
         match kind {
             FileKind::Segment | FileKind::MetadataSnapshot => {
                 let content = decode_as.unwrap_or_else(|| infer_content(file));
-                dump_batches(file, records, &Records { content, schemas: &schemas, format })?;
+                dump_batches(file, records, &RecordFormatter { content, schemas: &schemas, format })?;
             }
             FileKind::Text => text_lines(&read(file)?, format).iter().try_for_each(print_line)?,
             FileKind::OffsetIndex => offset_index(file, format)?,
@@ -102,9 +102,9 @@ fn print(format: Format, text: &str, value: impl FnOnce() -> Value) -> Result<()
     }
 }
 
-fn dump_batches(path: &Path, print_records: bool, records: &Records<'_>) -> Result<(), Failure> {
+fn dump_batches(path: &Path, print_records: bool, records: &RecordFormatter<'_>) -> Result<(), Failure> {
     let mut scratch = Vec::new();
-    let broken = scan::batches(path, |position, batch| {
+    let broken = scan::for_each_batch(path, |position, batch| {
         print_batch(position, batch, records.format)?;
         if !print_records && records.content != RecordContent::Metadata && !batch.header.is_control() {
             return Ok::<(), Failure>(());
@@ -153,7 +153,7 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: Format) -> Result<(
         header.size,
         header.leader_epoch,
         flags.join(" "),
-        time(header.max_timestamp.0),
+        format_timestamp(header.max_timestamp.0),
         header.crc,
     );
     print(format, &text, || {
@@ -170,18 +170,18 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: Format) -> Result<(
     })
 }
 
-fn time(millis: i64) -> String {
+fn format_timestamp(millis: i64) -> String {
     if millis < 0 { "none".to_owned() } else { format_millis(millis) }
 }
 
 /// Formats the records of a file.
-struct Records<'a> {
+struct RecordFormatter<'a> {
     content: RecordContent,
     schemas: &'a Schemas,
     format: Format,
 }
 
-impl Records<'_> {
+impl RecordFormatter<'_> {
     /// Formats a record as one line.
     fn format_record(&self, record: &RecordView<'_>, is_control: bool) -> String {
         let decoded = self.decode_internal(record, is_control);
@@ -203,7 +203,7 @@ impl Records<'_> {
                 format_bytes(record.value)
             ),
         };
-        format!("  {} {}: {content}", record.offset, time(record.timestamp.0))
+        format!("  {} {}: {content}", record.offset, format_timestamp(record.timestamp.0))
     }
 
     /// Decodes the key and value of a Kafka-internal record. Returns `None` for a client record.
@@ -269,7 +269,7 @@ fn offset_index(path: &Path, format: Format) -> Result<(), Failure> {
             || json!({"offset": offset, "position": entry.position}),
         )?;
     }
-    check_no_partial_entry(path, &bytes, OffsetEntry::BYTES)
+    check_no_partial_entry(path, &bytes, OffsetEntry::SIZE_BYTES)
 }
 
 fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
@@ -278,11 +278,11 @@ fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
         let offset = base + i64::from(entry.relative_offset);
         print(
             format,
-            &format!("time {} offset {offset}", time(entry.timestamp.0)),
+            &format!("time {} offset {offset}", format_timestamp(entry.timestamp.0)),
             || json!({"timestamp": entry.timestamp.0, "offset": offset}),
         )?;
     }
-    check_no_partial_entry(path, &bytes, TimeEntry::BYTES)
+    check_no_partial_entry(path, &bytes, TimeEntry::SIZE_BYTES)
 }
 
 fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
@@ -312,7 +312,7 @@ fn producer_snapshot(path: &Path, format: Format) -> Result<(), Failure> {
             "producer {id} epoch {}: last sequence {}, last offset {last}, last time {}, coordinator epoch {}, open transaction {open}",
             entry.epoch,
             entry.last_sequence(),
-            time(entry.last_timestamp.0),
+            format_timestamp(entry.last_timestamp.0),
             entry.coordinator_epoch,
         );
         print(format, &text, || {
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn truncated_index_is_reported() {
-        let check = |len: usize| check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::BYTES);
+        let check = |len: usize| check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::SIZE_BYTES);
         assert!(check(0).is_ok() && check(16).is_ok());
         assert!(
             matches!(check(13), Err(Failure::Message(reason)) if reason.contains("0.index ends with an incomplete entry: 5 of 8 bytes"))

@@ -4,8 +4,8 @@ mod scram;
 
 use super::load_config;
 use clap::Args;
-use cli_common::options::{Format, feature};
-use cli_common::output::{Failure, json, print_line};
+use cli_common::options::{Format, parse_feature_level};
+use cli_common::output::{Failure, print_json_line, print_line};
 use cli_common::time::now_ms;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
@@ -36,7 +36,7 @@ pub(crate) struct FormatArgs {
     #[arg(long, short)]
     release_version: Option<String>,
     /// Set a feature level; may be repeated
-    #[arg(long, short, value_name = "NAME=LEVEL", value_parser = feature)]
+    #[arg(long, short, value_name = "NAME=LEVEL", value_parser = parse_feature_level)]
     feature: Vec<(String, i16)>,
     /// Make this controller the only voter of a dynamic quorum
     #[arg(long, short, group = "quorum")]
@@ -154,7 +154,7 @@ fn print_result(
     levels: &BTreeMap<String, i16>,
 ) -> Result<(), Failure> {
     if args.output == Format::Json {
-        return json(&json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}));
+        return print_json_line(&json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}));
     }
     let version = levels.get(METADATA_VERSION).and_then(|level| MetadataVersion::from_level(*level));
     let name = version.map_or("?", MetadataVersion::name);
@@ -336,7 +336,7 @@ fn write_bootstrap(
     let records: Vec<_> = [raft_runtime::feature_level(METADATA_VERSION, version)]
         .into_iter()
         .chain(others)
-        .chain(users.iter().map(NewUser::record))
+        .chain(users.iter().map(NewUser::to_metadata_record))
         .collect();
     let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_ms()), &records, voters);
     written.map_err(Failure::msg)

@@ -2,14 +2,14 @@
 
 use super::{load_config, path_error};
 use cli_common::options::Format;
-use cli_common::output::{Failure, format_thousands, json, print_line, size, table};
+use cli_common::output::{Failure, format_bytes, format_thousands, print_json_line, print_line, print_table};
 use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The contents of one log directory.
-struct Dir {
+struct LogDirInfo {
     path: PathBuf,
     meta_properties: Option<MetaProperties>,
     /// Partition sizes in bytes, by directory name.
@@ -53,9 +53,9 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
     }
 }
 
-fn inspect_log_dir(path: &Path) -> Result<Dir, Failure> {
+fn inspect_log_dir(path: &Path) -> Result<LogDirInfo, Failure> {
     let meta_properties = MetaProperties::load(&RealDisk::new(), path).map_err(Failure::msg)?;
-    let mut dir = Dir {
+    let mut dir = LogDirInfo {
         path: path.to_owned(),
         meta_properties,
         partitions: BTreeMap::new(),
@@ -91,7 +91,7 @@ fn dir_size_bytes(path: &Path) -> Result<u64, Failure> {
 }
 
 /// Returns the reasons why these log directories cannot belong to one node.
-fn find_inconsistencies(dirs: &[Dir]) -> Vec<String> {
+fn find_inconsistencies(dirs: &[LogDirInfo]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut first: Option<(&Path, &MetaProperties)> = None;
     for dir in dirs {
@@ -111,7 +111,7 @@ fn find_inconsistencies(dirs: &[Dir]) -> Vec<String> {
     problems
 }
 
-fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
+fn print_json(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
     let dirs: Vec<_> = dirs
         .iter()
         .map(|dir| {
@@ -127,10 +127,10 @@ fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
             })
         })
         .collect();
-    json(&json!({"log_dirs": dirs, "problems": problems}))
+    print_json_line(&json!({"log_dirs": dirs, "problems": problems}))
 }
 
-fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
+fn print_text(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
     for dir in dirs {
         print_line(dir.path.display())?;
         if let Some(meta) = &dir.meta_properties {
@@ -140,15 +140,19 @@ fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
             }
         }
         let total: u64 = dir.partitions.values().sum();
-        print_line(format_args!("  {} partitions, {}", format_thousands(dir.partitions.len() as u64), size(total)))?;
+        print_line(format_args!(
+            "  {} partitions, {}",
+            format_thousands(dir.partitions.len() as u64),
+            format_bytes(total)
+        ))?;
         print_line(if dir.clean_shutdown { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
         if dir.marked_dir_count > 0 {
             print_line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked_dir_count))?;
         }
         let rows: Vec<Vec<String>> =
-            dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), size(*bytes)]).collect();
+            dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), format_bytes(*bytes)]).collect();
         if !rows.is_empty() {
-            table(&["  PARTITION", "SIZE"], &rows)?;
+            print_table(&["  PARTITION", "SIZE"], &rows)?;
         }
     }
     problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))

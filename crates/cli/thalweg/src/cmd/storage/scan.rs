@@ -18,7 +18,7 @@ pub(super) struct ScanFailure {
 
 /// Calls `visit` with each batch and its position. Returns a `ScanFailure` if the file has trailing bytes that are not
 /// a complete batch.
-pub(super) fn batches<E>(
+pub(super) fn for_each_batch<E>(
     path: &Path,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> Result<(), E>,
 ) -> io::Result<Result<Option<ScanFailure>, E>> {

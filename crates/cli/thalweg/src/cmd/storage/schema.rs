@@ -11,24 +11,24 @@ use record::control::ControlType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-const METADATA: &str = include_str!("../../../../../../wire-protocol/metadata.txt");
-const LOG: &str = include_str!("../../../../../../wire-protocol/log.txt");
+const METADATA_SCHEMA_TEXT: &str = include_str!("../../../../../../wire-protocol/metadata.txt");
+const LOG_SCHEMA_TEXT: &str = include_str!("../../../../../../wire-protocol/log.txt");
 
 /// An inclusive range of versions.
 #[derive(Clone, Copy)]
-struct Versions(i16, i16);
+struct VersionRange(i16, i16);
 
-impl Versions {
-    const NONE: Versions = Versions(1, 0);
+impl VersionRange {
+    const NONE: VersionRange = VersionRange(1, 0);
 
     /// Parses `3+`, `0-12`, `5` or `-`.
-    fn parse(text: &str) -> Versions {
+    fn parse(text: &str) -> VersionRange {
         let number = |text: &str| text.parse().expect("built-in schemas have numeric versions");
         match (text.strip_suffix('+'), text.split_once('-')) {
-            (Some(low), _) => Versions(number(low), i16::MAX),
-            (None, Some(("", ""))) => Versions::NONE,
-            (None, Some((low, high))) => Versions(number(low), number(high)),
-            (None, None) => Versions(number(text), number(text)),
+            (Some(low), _) => VersionRange(number(low), i16::MAX),
+            (None, Some(("", ""))) => VersionRange::NONE,
+            (None, Some((low, high))) => VersionRange(number(low), number(high)),
+            (None, None) => VersionRange(number(text), number(text)),
         }
     }
 
@@ -40,9 +40,9 @@ impl Versions {
 struct Field {
     name: String,
     kind: &'static str,
-    versions: Versions,
-    nullable_versions: Versions,
-    tag: Option<(u32, Versions)>,
+    versions: VersionRange,
+    nullable_versions: VersionRange,
+    tag: Option<(u32, VersionRange)>,
 }
 
 impl Field {
@@ -50,15 +50,15 @@ impl Field {
         let mut field = Field {
             name: words[0][..1].to_ascii_lowercase() + &words[0][1..],
             kind: words[1],
-            versions: Versions::parse(words[2]),
-            nullable_versions: Versions::NONE,
+            versions: VersionRange::parse(words[2]),
+            nullable_versions: VersionRange::NONE,
             tag: None,
         };
         for flag in &words[3..] {
             if let Some(versions) = flag.strip_prefix('?') {
-                field.nullable_versions = Versions::parse(versions);
+                field.nullable_versions = VersionRange::parse(versions);
             } else if let Some((tag, versions)) = flag.strip_prefix('#').and_then(|tag| tag.split_once('@')) {
-                field.tag = Some((tag.parse().expect("a tag should be a number"), Versions::parse(versions)));
+                field.tag = Some((tag.parse().expect("a tag should be a number"), VersionRange::parse(versions)));
             }
         }
         field
@@ -76,8 +76,8 @@ struct Message {
     name: &'static str,
     /// The record type ID that prefixes the message's records.
     id: Option<i16>,
-    versions: Versions,
-    flexible: Versions,
+    versions: VersionRange,
+    flexible: VersionRange,
     /// The fields of the message and of each nested structure that it uses, by structure name.
     structs: BTreeMap<&'static str, Vec<Field>>,
 }
@@ -89,8 +89,8 @@ impl Message {
             kind: words[0],
             name: words[1],
             id: words.get(2).and_then(|word| word.parse().ok()),
-            versions: prefixed("v").map_or(Versions::NONE, Versions::parse),
-            flexible: prefixed("fx").map_or(Versions::NONE, Versions::parse),
+            versions: prefixed("v").map_or(VersionRange::NONE, VersionRange::parse),
+            flexible: prefixed("fx").map_or(VersionRange::NONE, VersionRange::parse),
             structs: BTreeMap::from([(words[1], Vec::new())]),
         }
     }
@@ -116,22 +116,22 @@ impl Decoder<'_> {
         let fields = &self.message.structs[name];
         let mut object = Map::new();
         for field in fields.iter().filter(|field| field.versions.contains(version) && field.tag(version).is_none()) {
-            object.insert(field.name.clone(), self.value(field, field.kind, reader)?);
+            object.insert(field.name.clone(), self.decode_value(field, field.kind, reader)?);
         }
         if self.message.flexible.contains(version) {
             reader.tagged(&mut UnknownTags::default(), |reader, tag| {
                 let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag)) else { return Ok(false) };
-                object.insert(field.name.clone(), self.value(field, field.kind, reader)?);
+                object.insert(field.name.clone(), self.decode_value(field, field.kind, reader)?);
                 Ok(true)
             })?;
         }
         Ok(Value::Object(object))
     }
 
-    fn value(&self, field: &Field, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+    fn decode_value(&self, field: &Field, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
         let compact = self.message.flexible.contains(self.version);
         if let Some(element) = kind.strip_prefix("[]") {
-            let elements = reader.nullable_array(compact, |reader| self.value(field, element, reader))?;
+            let elements = reader.nullable_array(compact, |reader| self.decode_value(field, element, reader))?;
             return Ok(elements.map_or(Value::Null, Value::Array));
         }
         Ok(match kind {
@@ -186,7 +186,7 @@ impl Decoder<'_> {
     }
 }
 
-fn messages(text: &'static str) -> Vec<Message> {
+fn parse_messages(text: &'static str) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
     // The names of the structures that enclose the current schema line, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
@@ -232,7 +232,7 @@ pub(super) struct Schemas(Vec<Message>);
 
 impl Schemas {
     pub(super) fn new() -> Schemas {
-        Schemas(messages(METADATA).into_iter().chain(messages(LOG)).collect())
+        Schemas(parse_messages(METADATA_SCHEMA_TEXT).into_iter().chain(parse_messages(LOG_SCHEMA_TEXT)).collect())
     }
 
     fn find_decoder(&self, version: i16, is_match: impl Fn(&Message) -> bool) -> Option<Decoder<'_>> {

@@ -3,7 +3,7 @@
 use super::files::{RecordContent, base_offset, infer_content};
 use super::{path_error, scan};
 use cli_common::options::Format;
-use cli_common::output::{Failure, format_thousands, print_line, size};
+use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
 use record::BatchView;
@@ -47,7 +47,7 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
                 format_thousands(found.segments),
                 format_thousands(found.batches),
                 format_thousands(found.records),
-                size(found.bytes)
+                format_bytes(found.bytes)
             ))?;
         }
     }
@@ -112,7 +112,7 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
     if !snapshot && previous_end.is_some_and(|end| end > base_offset(path)) {
         found.errors.push(format!("{}: base offset overlaps the previous segment", path.display()));
     }
-    let walked = scan::batches(path, |position, batch| {
+    let walked = scan::for_each_batch(path, |position, batch| {
         positions.insert((position, batch.header.last_offset().0));
         found.batches += 1;
         found.bytes += batch.header.size as u64;
@@ -179,8 +179,8 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
         check_truncated(&path, &bytes, TxnEntry::SIZE);
     }
     let (offsets, times) = (read("index")?, read("timeindex")?);
-    offsets.iter().for_each(|(path, bytes)| check_truncated(path, bytes, OffsetEntry::BYTES));
-    times.iter().for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::BYTES));
+    offsets.iter().for_each(|(path, bytes)| check_truncated(path, bytes, OffsetEntry::SIZE_BYTES));
+    times.iter().for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::SIZE_BYTES));
     if let Some((path, bytes)) = offsets {
         for entry in OffsetEntry::parse_all(&bytes) {
             // An all-zero entry is not corruption: it is unused space in a preallocated index.

@@ -3,7 +3,7 @@
 use super::{remote, resolve_topics};
 use clap::Args;
 use cli_common::options::Format;
-use cli_common::output::{self, Failure, format_thousands, size};
+use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use cli_common::time::now_ms;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
 use schema_formats::registry::{State, Version, VersionSelector};
@@ -14,11 +14,11 @@ use std::sync::Arc;
 /// Window over which rates are computed (ms).
 const RATE_WINDOW_MS: i64 = 60_000;
 /// Special ListOffsets timestamps.
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const LATEST_TIMESTAMP: i64 = -1;
 
 /// The config that enables tiered storage for a topic.
-const TIERED: &str = "remote.storage.enable";
+const REMOTE_STORAGE_ENABLE_CONFIG: &str = "remote.storage.enable";
 
 /// Topic and partition.
 type TopicPartition<'t> = (&'t str, i32);
@@ -76,7 +76,7 @@ struct PartitionStatistics {
 }
 
 impl PartitionStatistics {
-    fn records(&self) -> Option<i64> {
+    fn record_count(&self) -> Option<i64> {
         Some((self.end? - self.start?).max(0))
     }
 
@@ -95,8 +95,8 @@ impl<'t> TopicStatistics<'t> {
         let topic_partitions: Vec<TopicPartition<'t>> = topic_partitions.collect();
         let (client, isolation) = (admin.client(), Isolation::ReadUncommitted);
         let mut stats = TopicStatistics {
-            start_offsets: client.list_offsets(&topic_partitions, EARLIEST, isolation).await?,
-            end_offsets: client.list_offsets(&topic_partitions, LATEST, isolation).await?,
+            start_offsets: client.list_offsets(&topic_partitions, EARLIEST_TIMESTAMP, isolation).await?,
+            end_offsets: client.list_offsets(&topic_partitions, LATEST_TIMESTAMP, isolation).await?,
             last_minute_start_offsets: client
                 .list_offsets(&topic_partitions, now_ms() - RATE_WINDOW_MS, isolation)
                 .await?,
@@ -152,14 +152,17 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
         output::print_empty_notice(format, super::NO_TOPICS_HINT);
     }
     let mut stats = TopicStatistics::collect(admin, &topics).await?;
-    let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
+    let schemas = schema_registry::load_schemas(admin.client()).await.unwrap_or_else(|error| {
         // Ignore the error, so that a user who is not authorized to read the schemas can still describe the topic.
         tracing::debug!(%error, "failed to load schemas; omitting them");
         State::default()
     });
     for (number, topic) in topics.iter().enumerate() {
         let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
-        if configs.iter().any(|entry| entry.name == TIERED && entry.value.as_deref() == Some("true")) {
+        if configs
+            .iter()
+            .any(|entry| entry.name == REMOTE_STORAGE_ENABLE_CONFIG && entry.value.as_deref() == Some("true"))
+        {
             let sizes = remote::remote_partition_sizes(admin.client(), topic).await?;
             let partitions = topic.partitions.iter().map(|partition| partition.partition);
             stats.remote.extend(partitions.map(|at| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0))));
@@ -179,7 +182,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
                 let schemas = latest_schemas(&schemas, &topic.name)
                     .map(|(purpose, version)| (purpose, schema_version_json(version)));
                 json["schemas"] = Value::Object(schemas.map(|(purpose, json)| (purpose.to_owned(), json)).collect());
-                output::json(&json)?;
+                output::print_json_line(&json)?;
             }
             Format::Text => {
                 if number > 0 {
@@ -251,12 +254,12 @@ fn print<'t>(
         "topic {}, id {}, {}, replication factor {replicas}",
         topic.name,
         topic.id,
-        output::plural(count, "partition")
+        output::format_count(count, "partition")
     ))?;
-    output::print_line(total(&numbers))?;
+    output::print_line(format_summary_line(&numbers))?;
     let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
     if stats.remote.keys().any(|(name, _)| *name == topic.name) {
-        let (stored, on_disks) = (size(stored), size(on_disks));
+        let (stored, on_disks) = (format_bytes(stored), format_bytes(on_disks));
         output::print_line(format_args!("{stored} in tiered storage, {on_disks} on the disks of all replicas"))?;
     }
     for (name, value) in configs {
@@ -270,12 +273,12 @@ fn print<'t>(
         .iter()
         .zip(&numbers)
         .map(|(partition, numbers)| {
-            let mut row = row(partition, numbers);
-            row.extend((!all_online).then(|| list(&partition.offline)));
+            let mut row = partition_row(partition, numbers);
+            row.extend((!all_online).then(|| format_broker_ids(&partition.offline)));
             row
         })
         .collect();
-    output::table(&headings, &rows)?;
+    output::print_table(&headings, &rows)?;
     for partition in &topic.partitions {
         for node in stats.uncleanable_brokers(&topic.name, partition.partition) {
             output::print_line(format_args!(
@@ -290,42 +293,42 @@ fn print<'t>(
 
 /// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
 /// and the mean record size.
-fn total(numbers: &[PartitionStatistics]) -> String {
+fn format_summary_line(numbers: &[PartitionStatistics]) -> String {
     let sum = |field: fn(&PartitionStatistics) -> Option<i64>| numbers.iter().filter_map(field).sum::<i64>();
-    let (records, bytes) = (sum(PartitionStatistics::records), sum(|numbers| numbers.bytes));
+    let (records, bytes) = (sum(PartitionStatistics::record_count), sum(|numbers| numbers.bytes));
     let per_second =
         numbers.iter().filter_map(PartitionStatistics::records_per_second).fold(0.0, |sum, rate| sum + rate);
     let mean = bytes as f64 / records.max(1) as f64;
     format!(
         "{} offsets, {}; {per_second:.1} records/s, about {}/s in the last minute",
         format_thousands(records.unsigned_abs()),
-        size(bytes.unsigned_abs()),
-        size((per_second * mean) as u64)
+        format_bytes(bytes.unsigned_abs()),
+        format_bytes((per_second * mean) as u64)
     )
 }
 
-fn list(ids: &[i32]) -> String {
+fn format_broker_ids(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn row(partition: &PartitionMetadata, numbers: &PartitionStatistics) -> Vec<String> {
+fn partition_row(partition: &PartitionMetadata, numbers: &PartitionStatistics) -> Vec<String> {
     let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
     vec![
         partition.partition.to_string(),
         if partition.leader < 0 { "none".to_owned() } else { partition.leader.to_string() },
         partition.leader_epoch.to_string(),
-        list(&partition.replicas),
-        list(&partition.isr),
+        format_broker_ids(&partition.replicas),
+        format_broker_ids(&partition.isr),
         number(numbers.start),
         number(numbers.end),
-        numbers.bytes.map_or("-".to_owned(), |bytes| size(bytes.unsigned_abs())),
+        numbers.bytes.map_or("-".to_owned(), |bytes| format_bytes(bytes.unsigned_abs())),
         numbers.records_per_second().map_or("-".to_owned(), |rate| format!("{rate:.1}")),
     ]
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{PartitionStatistics, StoragePrices, parse_price, total};
+    use super::{PartitionStatistics, StoragePrices, format_summary_line, parse_price};
 
     #[test]
     fn monthly_storage_cost_is_proportional_to_bytes_stored() {
@@ -342,8 +345,8 @@ mod tests {
             bytes: Some(120_000),
             last_minute_records: Some(600),
         };
-        let totals = total(&[known, PartitionStatistics::default(), known]);
+        let totals = format_summary_line(&[known, PartitionStatistics::default(), known]);
         assert_eq!(totals, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");
-        assert_eq!(total(&[]), "0 offsets, 0 B; 0.0 records/s, about 0 B/s in the last minute");
+        assert_eq!(format_summary_line(&[]), "0 offsets, 0 B; 0.0 records/s, about 0 B/s in the last minute");
     }
 }

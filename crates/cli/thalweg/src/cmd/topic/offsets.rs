@@ -1,7 +1,7 @@
 //! `thalweg topic offsets`: the equivalent of `kafka-get-offsets`.
 
 use super::{resolve_topics, select_partitions};
-use crate::position::{POSITION_FORMATS, Position, position};
+use crate::position::{POSITION_FORMATS, Position, parse_position};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
 use client::{Admin, Isolation, Start};
@@ -25,7 +25,7 @@ pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "newest-time" | "max-timestamp" | "-3" => Ok(OffsetSpec::MaxTimestamp),
         "-1" => Ok(OffsetSpec::Position(Position::At(Start::Latest))),
         "-2" => Ok(OffsetSpec::Position(Position::At(Start::Earliest))),
-        _ => match position(text)? {
+        _ => match parse_position(text)? {
             // Treat a plain number as a timestamp in milliseconds instead of an offset, as `kafka-get-offsets` does.
             Position::At(Start::Offset(millis)) => Ok(OffsetSpec::Position(Position::At(Start::Timestamp(millis)))),
             Position::BeforeEnd(_) => Err(format!("expected one of: newest-time, {POSITION_FORMATS}")),
@@ -58,10 +58,14 @@ pub(super) async fn run(
             };
             match (format, offsets.as_slice()) {
                 (Format::Json, [start, end]) => {
-                    output::json(&json!({"topic": name, "partition": partition, "start": start, "end": end}))?;
+                    output::print_json_line(
+                        &json!({"topic": name, "partition": partition, "start": start, "end": end}),
+                    )?;
                 }
                 (Format::Json, offsets) => {
-                    output::json(&json!({"topic": name, "partition": partition, "offset": offsets.first()}))?;
+                    output::print_json_line(
+                        &json!({"topic": name, "partition": partition, "offset": offsets.first()}),
+                    )?;
                 }
                 (Format::Text, offsets) => {
                     let mut row = vec![name.clone(), partition.to_string()];
@@ -74,8 +78,8 @@ pub(super) async fn run(
     let headings = ["TOPIC", "PARTITION", "START", "END"];
     match (format, at) {
         (Format::Json, _) => Ok(()),
-        (Format::Text, None) => output::table(&headings, &rows),
-        (Format::Text, Some(_)) => output::table(&[headings[0], headings[1], "OFFSET"], &rows),
+        (Format::Text, None) => output::print_table(&headings, &rows),
+        (Format::Text, Some(_)) => output::print_table(&[headings[0], headings[1], "OFFSET"], &rows),
     }
 }
 

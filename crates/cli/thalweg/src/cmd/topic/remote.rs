@@ -78,7 +78,7 @@ pub(super) async fn remote_segments_by_topic(client: &Client) -> Result<BTreeMap
                     let copies = topics.entry(topic_partition.topic_id).or_default();
                     copies.topic = topic_partition.topic;
                     copies.logs.entry(topic_partition.partition).or_default().apply(event);
-                    let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER);
+                    let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER_KEY);
                     let definition = definition.and_then(|(_, text)| TopicDefinition::from_json(text?));
                     copies.definition = definition.or_else(|| copies.definition.take());
                 }

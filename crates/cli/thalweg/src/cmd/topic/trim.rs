@@ -17,7 +17,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = admin.client();
     let mut deletions = Vec::new();
-    for topic in names::topics(admin, names).await? {
+    for topic in names::resolve_topic_args(admin, names).await? {
         for partition in select_partitions(&topic, partitions)? {
             let (start, end) = client.offset_range(&topic.name, partition, Isolation::ReadUncommitted).await?;
             // Reject an offset beyond the end of this partition. It was probably meant for another partition, and using
@@ -37,9 +37,9 @@ pub(super) async fn run(
         let now = if target > start { admin.delete_records(&name, partition, target).await? } else { start };
         let deleted = (now - start).max(0);
         match format {
-            Format::Json => {
-                output::json(&json!({"topic": name, "partition": partition, "start": now, "deleted_offsets": deleted}))?
-            }
+            Format::Json => output::print_json_line(
+                &json!({"topic": name, "partition": partition, "start": now, "deleted_offsets": deleted}),
+            )?,
             Format::Text => output::print_line(format_args!(
                 "{name}-{partition} now starts at offset {now}; deleted {} offsets",
                 format_thousands(deleted.unsigned_abs())

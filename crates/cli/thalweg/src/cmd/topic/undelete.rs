@@ -6,7 +6,7 @@
 
 use super::remote::{self, TopicRemoteSegments};
 use cli_common::options::Format;
-use cli_common::output::{self, Failure, size};
+use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
 use config::RestoreSource;
@@ -19,7 +19,7 @@ use types::{ErrorCode, LeaderEpoch, Uuid};
 const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retention.ms";
 
 /// A deleted topic that still has records in tiered storage.
-struct Deleted {
+struct DeletedTopic {
     id: Uuid,
     remote_segments: TopicRemoteSegments,
     /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `expires_at_ms`.
@@ -27,13 +27,13 @@ struct Deleted {
     expires_at_ms: i64,
 }
 
-impl Deleted {
-    fn partitions(&self) -> i32 {
+impl DeletedTopic {
+    fn partition_count(&self) -> i32 {
         let highest = self.remote_segments.logs.keys().last().map_or(0, |highest| highest + 1);
         self.remote_segments.definition.as_ref().map_or(highest, |definition| definition.partitions.max(highest))
     }
 
-    fn bytes(&self) -> u64 {
+    fn remote_bytes(&self) -> u64 {
         let finished = self.remote_segments.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
         finished.map(|segment| u64::from(segment.bytes)).sum()
     }
@@ -47,24 +47,29 @@ impl Deleted {
 }
 
 /// Returns the deleted topics that can still be restored, sorted by name.
-async fn deleted(admin: &Admin) -> Result<Vec<Deleted>, Failure> {
+async fn find_restorable_topics(admin: &Admin) -> Result<Vec<DeletedTopic>, Failure> {
     let existing: BTreeSet<Uuid> = admin.list_topics().await?.iter().map(|topic| topic.id).collect();
     let retention_ms = deleted_retention_ms(admin).await?;
     let topics =
         remote::remote_segments_by_topic(admin.client()).await?.into_iter().filter(|(id, _)| !existing.contains(id));
     let now = now_ms();
-    let mut found: Vec<Deleted> = topics
+    let mut found: Vec<DeletedTopic> = topics
         .map(|(id, remote_segments)| {
             let deleted_at_ms = remote_segments
                 .logs
                 .values()
-                .filter_map(|log| log.deleted())
+                .filter_map(|log| log.topic_deleted_at())
                 .map(|deleted_at_ms| deleted_at_ms.0)
                 .min()
                 .unwrap_or(now);
-            Deleted { id, remote_segments, deleted_at_ms, expires_at_ms: deleted_at_ms.saturating_add(retention_ms) }
+            DeletedTopic {
+                id,
+                remote_segments,
+                deleted_at_ms,
+                expires_at_ms: deleted_at_ms.saturating_add(retention_ms),
+            }
         })
-        .filter(|topic| topic.expires_at_ms > now && topic.bytes() > 0)
+        .filter(|topic| topic.expires_at_ms > now && topic.remote_bytes() > 0)
         .collect();
     found.sort_by(|a, b| (&a.remote_segments.topic, a.deleted_at_ms).cmp(&(&b.remote_segments.topic, b.deleted_at_ms)));
     Ok(found)
@@ -80,9 +85,9 @@ async fn deleted_retention_ms(admin: &Admin) -> Result<i64, Failure> {
 }
 
 /// Lists the deleted topics that can be restored.
-pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
-    let matches = crate::names::filter(names)?;
-    let mut topics = deleted(admin).await?;
+pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
+    let matches = crate::names::topic_name_predicate(names)?;
+    let mut topics = find_restorable_topics(admin).await?;
     topics.retain(|topic| matches(&topic.remote_segments.topic));
     if topics.is_empty() {
         output::print_empty_notice(
@@ -93,25 +98,25 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     }
     if format == Format::Json {
         return topics.iter().try_for_each(|topic| {
-            output::json(&json!({
-                "topic": topic.remote_segments.topic, "id": topic.id.to_string(), "partitions": topic.partitions(),
-                "bytes": topic.bytes(), "deleted_ms": topic.deleted_at_ms, "until_ms": topic.expires_at_ms,
+            output::print_json_line(&json!({
+                "topic": topic.remote_segments.topic, "id": topic.id.to_string(), "partitions": topic.partition_count(),
+                "bytes": topic.remote_bytes(), "deleted_ms": topic.deleted_at_ms, "until_ms": topic.expires_at_ms,
             }))
         });
     }
-    let row = |topic: &Deleted| {
+    let row = |topic: &DeletedTopic| {
         let (name, id) = (topic.remote_segments.topic.clone(), topic.id.to_string());
         vec![
             name,
             id,
-            topic.partitions().to_string(),
-            size(topic.bytes()),
+            topic.partition_count().to_string(),
+            format_bytes(topic.remote_bytes()),
             format_millis(topic.deleted_at_ms),
             format_millis(topic.expires_at_ms),
         ]
     };
     let rows: Vec<Vec<String>> = topics.iter().map(row).collect();
-    output::table(&["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"], &rows)
+    output::print_table(&["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"], &rows)
 }
 
 /// Restores a deleted topic. Restores the topic with ID `id` if that is given, and otherwise the most recently deleted
@@ -120,20 +125,20 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
     if !is_restore_in_progress(admin, name).await? {
         create_restore_target(admin, name, id).await?;
     }
-    wait(admin, name).await?;
+    wait_until_online(admin, name).await?;
     let resource = ConfigResource::Topic(name.to_owned());
-    admin.alter_configs(&resource, &BTreeMap::from([(RestoreSource::CONFIG.to_owned(), None)])).await?;
+    admin.alter_configs(&resource, &BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)])).await?;
     let back = admin.describe_topic(name).await?;
     let (partitions, bytes) =
         (back.partitions.len(), remote::remote_partition_sizes(admin.client(), &back).await?.values().sum());
     match format {
-        Format::Json => {
-            output::json(&json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}))
-        }
+        Format::Json => output::print_json_line(
+            &json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}),
+        ),
         Format::Text => output::print_line(format_args!(
             "restored topic {name} with {}, {}",
-            output::plural(partitions, "partition"),
-            size(bytes)
+            output::format_count(partitions, "partition"),
+            format_bytes(bytes)
         )),
     }
 }
@@ -146,7 +151,7 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
         configs => configs?,
     };
     let origin =
-        configs.into_iter().find(|config| config.name == RestoreSource::CONFIG).and_then(|config| config.value);
+        configs.into_iter().find(|config| config.name == RestoreSource::CONFIG_NAME).and_then(|config| config.value);
     if origin.is_none_or(|origin| origin.is_empty()) {
         return Err(Failure::msg(format!(
             "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
@@ -157,8 +162,8 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
 
 /// Creates the topic that the deleted one is restored into.
 async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
-    let is_match = |topic: &Deleted| topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id);
-    let topic = deleted(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
+    let is_match = |topic: &DeletedTopic| topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id);
+    let topic = find_restorable_topics(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
         Failure::msg(format!(
             "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
         ))
@@ -170,10 +175,10 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
-    configs.insert(RestoreSource::CONFIG.to_owned(), origin.to_string());
+    configs.insert(RestoreSource::CONFIG_NAME.to_owned(), origin.to_string());
     let new = NewTopic {
         name: name.to_owned(),
-        partitions: Some(topic.partitions()),
+        partitions: Some(topic.partition_count()),
         replication_factor: Some(replicas),
         configs,
         ..NewTopic::default()
@@ -191,7 +196,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
 }
 
 /// Waits until every partition of the new topic is online, which means it has adopted the old topic's segments.
-async fn wait(admin: &Admin, name: &str) -> Result<(), Failure> {
+async fn wait_until_online(admin: &Admin, name: &str) -> Result<(), Failure> {
     for partition in admin.describe_topic(name).await?.partitions {
         let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;
         ready.map_err(|error| {

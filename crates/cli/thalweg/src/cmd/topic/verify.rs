@@ -61,7 +61,7 @@ fn print_comparison(
         ReplicaComparison::DivergesAt(offset) => ("differs", Some(offset)),
     };
     if format == Format::Json {
-        return output::json(
+        return output::print_json_line(
             &json!({"topic": topic, "partition": partition, "broker": node, "replica": state, "offset": offset}),
         );
     }

@@ -7,7 +7,7 @@ use super::super::Admin;
 use crate::error::Error;
 use network::Channel;
 use protocol::ApiKey;
-use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY};
+use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY_TAG};
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response as modern;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -99,7 +99,7 @@ impl Admin {
                 return Ok(found);
             }
             if channel.broker_versions(ApiKey::StreamsGroupDescribe).is_some()
-                && let Some(found) = streams::describe(&question).await?
+                && let Some(found) = streams::describe_streams_group(&question).await?
             {
                 return Ok(found);
             }
@@ -127,10 +127,10 @@ struct DescribeGroupQuery<'a> {
 }
 
 impl DescribeGroupQuery<'_> {
-    fn tags(&self) -> UnknownTags {
+    fn request_tags(&self) -> UnknownTags {
         let mut tags = UnknownTags::default();
         if self.options.rebalance_history {
-            tags.push(REBALANCE_HISTORY, Vec::new());
+            tags.push(REBALANCE_HISTORY_TAG, Vec::new());
         }
         if let Some(options) = &self.options.lag {
             tags.push(GROUP_LAG, options.clone().into_bytes());
@@ -149,7 +149,7 @@ impl DescribeGroupQuery<'_> {
     fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
-            _ => Error::check(self.error_context, error_code, message).map(|()| true),
+            _ => Error::check_error_code(self.error_context, error_code, message).map(|()| true),
         }
     }
 
@@ -166,7 +166,7 @@ impl DescribeGroupQuery<'_> {
             epoch: None,
             coordinator: self.node,
             members: Vec::new(),
-            rebalance_history: text(REBALANCE_HISTORY),
+            rebalance_history: text(REBALANCE_HISTORY_TAG),
             lag: text(GROUP_LAG),
         }
     }
@@ -182,10 +182,10 @@ fn sorted_by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> 
 async fn describe_consumer_group(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
-        unknown_tags: question.tags(),
+        unknown_tags: question.request_tags(),
         ..ConsumerGroupDescribeRequest::default()
     };
-    let version = question.channel.negotiate::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
+    let version = question.channel.negotiate_version::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
@@ -213,15 +213,19 @@ fn consumer_group_member(member: modern::Member<'_>) -> GroupMember {
 }
 
 async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDescription, Error> {
-    let version = question.channel.negotiate::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
+    let version = question.channel.negotiate_version::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
     let request = DescribeGroupsRequest {
         groups: vec![Cow::Borrowed(question.group)],
-        unknown_tags: if version >= CLASSIC_FLEXIBLE_MIN_VERSION { question.tags() } else { UnknownTags::default() },
+        unknown_tags: if version >= CLASSIC_FLEXIBLE_MIN_VERSION {
+            question.request_tags()
+        } else {
+            UnknownTags::default()
+        },
         ..DescribeGroupsRequest::default()
     };
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
-    Error::check(question.error_context, found.error_code, found.error_message.as_deref())?;
+    Error::check_error_code(question.error_context, found.error_code, found.error_message.as_deref())?;
     // Before DescribeGroups version 6, a broker reports a nonexistent group with the state `Dead` instead of an error.
     if found.group_state == "Dead" {
         return Err(Error::broker(question.error_context, ErrorCode::GroupIdNotFound.code(), None));
@@ -243,11 +247,11 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
         client_id: member.client_id.into_owned(),
         client_host: member.client_host.into_owned(),
         epoch: None,
-        assignment: if is_consumer { assignment(&member.member_assignment) } else { None },
+        assignment: if is_consumer { decode_assignment(&member.member_assignment) } else { None },
     }
 }
 
 /// Decodes the assignment written by the leader of a classic group.
-fn assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
+fn decode_assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
     protocol::consumer_protocol::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
 }

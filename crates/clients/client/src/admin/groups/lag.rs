@@ -5,7 +5,7 @@
 
 use super::super::Admin;
 use super::TopicPartition;
-use crate::consumer::{Consumer, ConsumerOptions, EARLIEST, LATEST, OffsetResetPolicy, Start};
+use crate::consumer::{Consumer, ConsumerOptions, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetResetPolicy, Start};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,14 +92,14 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, GroupLag>, Error> {
         let (mut known, mut leaderless): (Vec<(&str, i32)>, BTreeSet<&TopicPartition>) = Default::default();
         for tp in committed.keys() {
-            match self.find(tp).await? {
+            match self.partition_availability(tp).await? {
                 PartitionAvailability::Online => known.push((&tp.0, tp.1)),
                 PartitionAvailability::Leaderless => drop(leaderless.insert(tp)),
                 PartitionAvailability::Deleted => {}
             }
         }
-        let starts = self.client.list_offsets(&known, EARLIEST, Isolation::ReadUncommitted).await?;
-        let ends = self.client.list_offsets(&known, LATEST, Isolation::ReadUncommitted).await?;
+        let starts = self.client.list_offsets(&known, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
+        let ends = self.client.list_offsets(&known, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
         let lag = |(tp, committed): (&TopicPartition, &Option<i64>)| {
             let offset_in =
                 |offsets: &BTreeMap<(&str, i32), i64>| offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1);
@@ -121,7 +121,7 @@ impl Admin {
             // which.
             if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed) {
                 let log_start =
-                    self.client.list_offset(topic, *partition, EARLIEST, Isolation::ReadUncommitted).await?.0;
+                    self.client.list_offset(topic, *partition, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted).await?.0;
                 *lag = lag.with_log_start(log_start);
             }
         }
@@ -130,7 +130,7 @@ impl Admin {
 
     /// Returns whether a partition is online, has no leader or was deleted. Does not wait for a leader, so that one
     /// offline partition does not prevent reporting the lag of the group's other partitions.
-    async fn find(&self, tp: &TopicPartition) -> Result<PartitionAvailability, Error> {
+    async fn partition_availability(&self, tp: &TopicPartition) -> Result<PartitionAvailability, Error> {
         if self.client.metadata().partition(&tp.0, tp.1).is_some_and(|known| known.leader >= 0) {
             return Ok(PartitionAvailability::Online);
         }

@@ -45,10 +45,10 @@ impl Admin {
             let response = frame.decode()?;
             let mut offsets = BTreeMap::new();
             for found in &response.groups {
-                Error::check(&*context, found.error_code, found.error_message.as_deref())?;
+                Error::check_error_code(&*context, found.error_code, found.error_message.as_deref())?;
                 for topic in &found.topics {
                     for one in &topic.partitions {
-                        Error::check(&*context, one.error_code, one.error_message.as_deref())?;
+                        Error::check_error_code(&*context, one.error_code, one.error_message.as_deref())?;
                         let known = |number: i64| Some(number).filter(|number| *number >= 0);
                         let tp = (topic.topic_name.to_string(), one.partition_index);
                         offsets.insert(tp, ShareOffset { start: known(one.start_offset), lag: known(one.lag) });
@@ -88,11 +88,11 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
             for topic in &response.responses {
                 for one in &topic.partitions {
                     let context = format!("{context}, {}-{}", topic.topic_name, one.partition_index);
-                    Error::check(context, one.error_code, one.error_message.as_deref())?;
+                    Error::check_error_code(context, one.error_code, one.error_message.as_deref())?;
                 }
             }
             Ok(())
@@ -119,10 +119,10 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
             for topic in &response.responses {
                 let context = format!("{context}, {}", topic.topic_name);
-                Error::check(context, topic.error_code, topic.error_message.as_deref())?;
+                Error::check_error_code(context, topic.error_code, topic.error_message.as_deref())?;
             }
             Ok(())
         };

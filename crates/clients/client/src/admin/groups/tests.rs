@@ -1,5 +1,5 @@
-use super::{Admin, GroupLag, NextRecord, TopicPartition, committed};
-use crate::testing::{State, TOPIC, with_broker};
+use super::{Admin, GroupLag, NextRecord, TopicPartition, extract_committed_offsets};
+use crate::testing::{MockBrokerState, TOPIC, with_broker};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Timestamp};
 
 /// Fills each partition with batches of two records. The record at offset n has timestamp 1000 * n.
-fn fill_partitions(state: &mut State) {
+fn fill_partitions(state: &mut MockBrokerState) {
     for partition in &mut state.partitions {
         for first in [0, 2, 4] {
             let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -90,12 +90,12 @@ fn offset_fetch_response_is_parsed_in_every_version() {
         OffsetFetchResponse { groups: vec![group], ..OffsetFetchResponse::default() }
     };
     for response in [old, new(0, 0)] {
-        let read = committed("x", response).expect("the offsets should be extracted");
+        let read = extract_committed_offsets("x", response).expect("the offsets should be extracted");
         let rows: Vec<_> = read.iter().map(|(tp, offset)| (tp.1, offset.offset, offset.metadata.as_str())).collect();
         assert_eq!(rows, [(0, 7, "m")]);
     }
-    assert!(committed("x", new(ErrorCode::GroupIdNotFound.code(), 0)).expect("nothing").is_empty());
-    let result = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code()))
+    assert!(extract_committed_offsets("x", new(ErrorCode::GroupIdNotFound.code(), 0)).expect("nothing").is_empty());
+    let result = extract_committed_offsets("x", new(0, ErrorCode::TopicAuthorizationFailed.code()))
         .expect_err("the partition error should be returned");
     assert_eq!(result.code(), Some(ErrorCode::TopicAuthorizationFailed));
 }

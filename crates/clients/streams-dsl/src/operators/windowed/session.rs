@@ -22,7 +22,7 @@ pub(crate) fn session_merger<K, A: Datum, R: Value<NonNull = A>>(
     })
 }
 
-pub(crate) struct Sessions<K, V, A> {
+pub(crate) struct SessionWindowAggregate<K, V, A> {
     pub(crate) windows: SessionWindows,
     pub(crate) merger: SessionMerger<K, A>,
     pub(crate) parts: WindowAggregateParts<K, V, A>,
@@ -36,7 +36,7 @@ struct Session<A> {
     value: A,
 }
 
-impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for Sessions<K, V, A> {
+impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate<K, V, A> {
     fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
@@ -45,13 +45,13 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for Sessions<K, V, A> {
         let at = record.timestamp;
         let closed =
             context.advance_clock(self.parts.stream_time_clock, at) - self.windows.grace_ms - self.windows.gap_ms;
-        let row = self.parts.key(key);
-        let found = self.find(context, &row, at.0)?;
+        let row = self.parts.encode_key(key);
+        let found = self.find_sessions(context, &row, at.0)?;
         let start = found.iter().map(|session| session.start).fold(at.0, i64::min);
         let end = found.iter().map(|session| session.end).fold(at.0, i64::max);
         if end < closed {
             context.drop_record();
-            return self.close(context, closed);
+            return self.close_sessions(context, closed);
         }
         let is_new = (start, end) == (at.0, at.0);
         let mut value = None;
@@ -70,13 +70,13 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for Sessions<K, V, A> {
         });
         self.parts.set(context, (&row, end, &start.to_be_bytes()), logged, at);
         self.emit_update(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
-        self.close(context, closed)
+        self.close_sessions(context, closed)
     }
 }
 
-impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
+impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
     /// Returns a key's sessions within the gap around `at`, ordered by end time.
-    fn find(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::TaskError> {
+    fn find_sessions(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::TaskError> {
         let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
         let sessions = rows.iter().map(|(row, value)| {
             let (_, end, start) = split_row_key(row);
@@ -105,14 +105,14 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
     }
 
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the sessions that have closed.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
-        let WindowAggregateParts { rows, emit, emitted_clock, .. } = &self.parts;
+    fn close_sessions(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
+        let WindowAggregateParts { rows, emit, emitted_until_clock_index, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {
             rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let first = context.clocks[*emitted_clock].max(0);
-        if context.clocks[*emitted_clock] < closed && first < closed {
+        let first = context.clocks[*emitted_until_clock_index].max(0);
+        if context.clocks[*emitted_until_clock_index] < closed && first < closed {
             for (row, value) in rows.fetch_all(context, first, closed - 1) {
                 let (key, end, start) = split_row_key(&row);
                 let start =
@@ -124,9 +124,9 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
                 let change = Change { key: &key, new: Some(&new), old: None, is_latest: true, timestamp, headers };
                 self.next.forward(context, change)?;
             }
-            context.advance_clock(*emitted_clock, Timestamp(closed));
+            context.advance_clock(*emitted_until_clock_index, Timestamp(closed));
         }
-        rows.drop_expired_segments(context, context.clocks[*emitted_clock].max(0));
+        rows.drop_expired_segments(context, context.clocks[*emitted_until_clock_index].max(0));
         Ok(())
     }
 }

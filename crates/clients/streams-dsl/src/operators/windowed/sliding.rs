@@ -46,14 +46,14 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
             context.drop_record();
             return Ok(());
         }
-        let event = Event { record, key, row: &self.parts.key(key), close_time };
+        let event = Event { record, key, row: &self.parts.encode_key(key), close_time };
         if at < difference_ms {
             // The event's timestamp is less than the window size. It needs special handling because windows cannot
             // start before time 0. Such an early event cannot close any window.
             return self.process_early(context, &event);
         }
         self.process_in_order(context, &event)?;
-        self.close(context, close_time)
+        self.close_windows(context, close_time)
     }
 }
 
@@ -83,7 +83,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
                 (before, previous) = (Some(window), Some(window.1.0));
                 break;
             }
-            self.update(context, event, *start, Some(window.clone()))?;
+            self.update_window(context, event, *start, Some(window.clone()))?;
             if start + size > at {
                 after = after.or(Some(window));
                 continue;
@@ -98,12 +98,12 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
         if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing).filter(|start| start + size >= at)
         {
-            self.update(context, event, start, None)?;
+            self.update_window(context, event, start, None)?;
         }
         if !has_own {
             let overlapping = before.filter(|_| previous.is_some_and(|previous| at - size <= previous));
             let value = overlapping.map(|(value, _)| (value.clone(), event.record.timestamp));
-            self.update(context, event, at - size, value)?;
+            self.update_window(context, event, at - size, value)?;
         }
         self.create_right_window(context, event, after.filter(|_| !has_after))
     }
@@ -119,7 +119,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
                 previous = Some(window.1.0).filter(|last| *last < at);
             } else if *start <= at {
                 after = Some(window);
-                self.update(context, event, *start, Some(window.clone()))?;
+                self.update_window(context, event, *start, Some(window.clone()))?;
             } else {
                 has_after = true;
             }
@@ -128,9 +128,9 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         self.create_right_window(context, event, after.filter(|_| !has_after))?;
         let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
         if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing) {
-            self.update(context, event, start, None)?;
+            self.update_window(context, event, start, None)?;
         }
-        self.update(context, event, 0, first.cloned())
+        self.update_window(context, event, 0, first.cloned())
     }
 
     /// Creates the window that starts 1 ms after the event, if any later events fall into it. `later` is the aggregate
@@ -151,7 +151,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         self.parts.emit_update(context, &self.next, (event.row, start, ZERO_SEQUENCE), timestamp, change)
     }
 
-    fn update(
+    fn update_window(
         &self,
         context: &mut Context<'_>,
         event: &Event<'_, K, V>,
@@ -164,23 +164,23 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
             return Ok(());
         }
         let update = WindowUpdate { start, end, previous };
-        self.parts.update(context, event.record, event.key, event.row, &self.next, update)
+        self.parts.update_window(context, event.record, event.key, event.row, &self.next, update)
     }
 
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
+    fn close_windows(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
         let untold = |emitted: i64| (emitted - size).max(0);
-        let emitted = context.clocks[parts.emitted_clock];
+        let emitted = context.clocks[parts.emitted_until_clock_index];
         if emitted < closed && closed > size {
             parts.emit_closed_windows(context, &self.next, untold(emitted), closed - size - 1, size)?;
-            context.advance_clock(parts.emitted_clock, Timestamp(closed));
+            context.advance_clock(parts.emitted_until_clock_index, Timestamp(closed));
         }
-        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_clock]));
+        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_until_clock_index]));
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
         };
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         let closed = context.advance_clock(parts.stream_time_clock, record.timestamp) - self.windows.grace_ms;
-        let row = parts.key(key);
+        let row = parts.encode_key(key);
         for start in self.windows.window_starts(record.timestamp.0) {
             if start + size_ms <= closed {
                 context.drop_record();
@@ -32,27 +32,27 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
             let previous =
                 parts.rows.get(context, &row, start, ZERO_SEQUENCE).map(|row| decode_timestamped(&row)).transpose()?;
             let update = WindowUpdate { start, end: start + size_ms, previous };
-            parts.update(context, record, key, &row, &self.next, update)?;
+            parts.update_window(context, record, key, &row, &self.next, update)?;
         }
-        self.close(context, closed)
+        self.close_windows(context, closed)
     }
 }
 
 impl<K: Key, V: Value, A: Datum> TimeWindowAggregate<K, V, A> {
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
+    fn close_windows(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let emitted = context.clocks[parts.emitted_clock];
+        let emitted = context.clocks[parts.emitted_until_clock_index];
         let untold = |emitted: i64| if emitted < 0 { 0 } else { (emitted - size_ms).max(0) + 1 };
         if emitted < closed && closed >= size_ms {
             parts.emit_closed_windows(context, &self.next, untold(emitted), closed - size_ms, size_ms)?;
-            context.advance_clock(parts.emitted_clock, Timestamp(closed));
+            context.advance_clock(parts.emitted_until_clock_index, Timestamp(closed));
         }
-        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_clock]));
+        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_until_clock_index]));
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ impl StoreMemoryBudget {
     }
 
     /// Registers a store with the budget, and unregisters any stores that have been closed.
-    pub(super) fn add(&self, store: WeakSharedStore<DiskStore>) {
+    pub(super) fn register_store(&self, store: WeakSharedStore<DiskStore>) {
         let mut stores = self.stores.lock();
         stores.retain(WeakSharedStore::is_open);
         stores.push(store);
@@ -30,13 +30,13 @@ impl StoreMemoryBudget {
         self.bytes.fetch_sub(before, Ordering::Relaxed);
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn used_bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// Shrinks the largest stores until the total fits the budget. The caller must not hold any store's lock.
     pub(super) fn enforce(&self) {
-        while self.bytes() > self.bytes_max {
+        while self.used_bytes() > self.bytes_max {
             let open: Vec<_> = self.stores.lock().iter().filter_map(WeakSharedStore::upgrade).collect();
             let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
             if !largest.is_some_and(|store| store.write().free_memory()) {

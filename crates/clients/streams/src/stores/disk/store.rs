@@ -20,10 +20,10 @@ const MAX_UNFLUSHED_BYTES: usize = 64 * 1024 * 1024;
 /// Number of uncompacted files at which the writer compacts them itself.
 const MAX_UNCOMPACTED_FILES: usize = 64;
 /// Prefix of every row key. Kafka allows empty keys, but fjall does not.
-const ROW: u8 = 0;
+const ROW_KEY_PREFIX: u8 = 0;
 /// The key of the [`ChangelogProgress`] row, which sorts after all other rows.
 const PROGRESS_KEY: &[u8] = &[1];
-/// Maximum key length: fjall stores it in 16 bits, and [`ROW`] takes one byte.
+/// Maximum key length: fjall stores it in 16 bits, and [`ROW_KEY_PREFIX`] takes one byte.
 const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
 
 /// How far a store has read the topic that fills it.
@@ -55,7 +55,7 @@ impl ChangelogProgress {
             && (0..).zip(&self.offsets).all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
     }
 
-    pub(super) fn records(&self) -> i64 {
+    pub(super) fn offset_sum(&self) -> i64 {
         self.offsets.iter().map(|offset| offset.0).sum()
     }
 }
@@ -123,7 +123,7 @@ impl DiskStore {
             self.applied_bytes += key.len() + value.map_or(0, <[u8]>::len);
         }
         self.progress.offsets[partition] = offset;
-        if self.progress.records() - self.flushed_progress.records() > MAX_UNFLUSHED_RECORDS
+        if self.progress.offset_sum() - self.flushed_progress.offset_sum() > MAX_UNFLUSHED_RECORDS
             || self.applied_bytes > MAX_UNFLUSHED_BYTES
         {
             self.flush();
@@ -147,7 +147,7 @@ impl DiskStore {
         if (self.unflushed.is_empty() && self.progress == self.flushed_progress) || self.disk_error.get().is_some() {
             return;
         }
-        if self.ok_or_record_error(self.ingest()).is_some() {
+        if self.ok_or_record_error(self.ingest_unflushed()).is_some() {
             self.read_cache = std::mem::take(&mut self.unflushed);
             self.applied_bytes = 0;
             self.flushed_progress.clone_from(&self.progress);
@@ -156,7 +156,7 @@ impl DiskStore {
         }
     }
 
-    fn ingest(&self) -> fjall::Result<()> {
+    fn ingest_unflushed(&self) -> fjall::Result<()> {
         // Skip deletions of keys that exceed the maximum key length. Such a key can never have been written to disk, so
         // it needs no tombstone.
         let counts = |(key, value): &(&[u8], Option<_>)| {
@@ -166,12 +166,14 @@ impl DiskStore {
         changes.sort_unstable_by_key(|(key, _)| *key);
         let mut files = self.rows.start_ingestion()?;
         if self.deleted_below > self.flushed_deleted_below {
-            for row in self.rows.range(stored(&self.flushed_deleted_below)?..stored(&self.deleted_below)?) {
+            for row in
+                self.rows.range(encode_row_key(&self.flushed_deleted_below)?..encode_row_key(&self.deleted_below)?)
+            {
                 files.write_tombstone(row.key()?)?;
             }
         }
         for (key, value) in changes {
-            let key = Slice::from(&stored(key)?[..]);
+            let key = Slice::from(&encode_row_key(key)?[..]);
             match value {
                 Some(value) => files.write(key, value)?,
                 None => files.write_tombstone(key)?,
@@ -200,7 +202,7 @@ impl DiskStore {
 }
 
 /// Encodes a key for storage on disk.
-fn stored(key: &[u8]) -> fjall::Result<Bytes> {
+fn encode_row_key(key: &[u8]) -> fjall::Result<Bytes> {
     if key.len() > KEY_BYTES_MAX {
         let reason = format!(
             "a key has {} bytes, but on-disk stores allow at most {KEY_BYTES_MAX}; use StateStorage::Memory",
@@ -208,7 +210,7 @@ fn stored(key: &[u8]) -> fjall::Result<Bytes> {
         );
         return Err(std::io::Error::other(reason).into());
     }
-    let mut stored = Bytes::from_slice(&[ROW]);
+    let mut stored = Bytes::from_slice(&[ROW_KEY_PREFIX]);
     stored.extend_from_slice(key);
     Ok(stored)
 }
@@ -225,7 +227,7 @@ impl StateStore for DiskStore {
         if key.len() > KEY_BYTES_MAX {
             return None;
         }
-        let written = self.ok_or_record_error(stored(key).and_then(|key| self.rows.get(key)));
+        let written = self.ok_or_record_error(encode_row_key(key).and_then(|key| self.rows.get(key)));
         written.flatten().map(|value| Cow::Owned(value.to_vec()))
     }
 
@@ -234,7 +236,7 @@ impl StateStore for DiskStore {
             Bound::Included(key) | Bound::Excluded(key) if key >= &self.deleted_below[..] => (from, key),
             _ => (Bound::Included(&self.deleted_below[..]), &self.deleted_below[..]),
         };
-        let Some(first) = self.ok_or_record_error(stored(key)) else { return Box::new(std::iter::empty()) };
+        let Some(first) = self.ok_or_record_error(encode_row_key(key)) else { return Box::new(std::iter::empty()) };
         let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(PROGRESS_KEY)));
         let written = written.map_while(|row| {
             let (key, value) = self.ok_or_record_error(row.into_inner())?;

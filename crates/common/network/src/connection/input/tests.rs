@@ -45,7 +45,7 @@ async fn receive_buffer_grows_only_with_bytes_received() {
 }
 
 /// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
-async fn response(size: usize) -> Vec<usize> {
+async fn receive_and_track_capacities(size: usize) -> Vec<usize> {
     let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(crate::pool::NoPool, RequestReservation::default(), 100 << 20);
     let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
@@ -71,9 +71,12 @@ async fn response(size: usize) -> Vec<usize> {
 /// Covers attack S01 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn response_buffer_is_preallocated_up_to_a_limit() {
-    assert_eq!(response(300_000).await, [BUFFER_BYTES + 1, 300_005]);
+    assert_eq!(receive_and_track_capacities(300_000).await, [BUFFER_BYTES + 1, 300_005]);
     let believed = MAX_PREALLOCATED_BYTES + 1;
-    assert_eq!(response(5_000_000).await, [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]);
+    assert_eq!(
+        receive_and_track_capacities(5_000_000).await,
+        [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]
+    );
 }
 
 /// Covers attack S13 of `docs/internals/attacks.md`.
@@ -87,7 +90,7 @@ async fn idle_connection_holds_no_receive_buffer() {
         tokio::task::yield_now().await;
     }
     let frame = input.next_frame().expect("valid").expect("complete");
-    assert_eq!(input.bytes(frame), [1, 2]);
+    assert_eq!(input.frame_bytes(frame), [1, 2]);
     assert_eq!(input.next_frame(), Ok(None));
     input.compact();
     assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
@@ -120,7 +123,7 @@ async fn read_size_adapts_to_frame_arrival_rate() {
                 }
             }
             while let Some(frame) = input.next_frame().expect("valid") {
-                assert_eq!(input.bytes(frame), [7; 4_000]);
+                assert_eq!(input.frame_bytes(frame), [7; 4_000]);
                 frames += 1;
             }
             input.compact();

@@ -103,7 +103,7 @@ pub(super) fn set_up_response(
 async fn file_ranges_are_sent_at_correct_positions() {
     let content = test_content(3_000_000);
     let service = Rc::new(ScriptedService::default());
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         service.offload_gate.open();
         for file in [os_file(&content), Arc::new(MemFile(content.clone())), chunked_mem_file(&content)] {
@@ -147,7 +147,7 @@ async fn truncated_file_closes_connection() {
         let service = Rc::new(ScriptedService::default());
         service.offload_gate.open();
         set_up_response(&service, &[4, 0], &[(file, 0, 400_000)], &content);
-        with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+        with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
             let mut stream = running.connect().await;
             stream.write_all(&[with_size_prefix(b"f"), with_size_prefix(b"e")].concat()).await.expect("writes");
             let mut received = Vec::new();
@@ -164,7 +164,7 @@ async fn file_read_from_disk_does_not_block_other_connections() {
     let gate = Rc::new(Gate::default());
     let service = Rc::new(ScriptedService { prefetch_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
     let expected = set_up_response(&service, &[4, 0], &[(os_file(&content), 0, 2_300_000)], &content);
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut cold = running.connect().await;
         let mut hot = running.connect().await;
         cold.write_all(&with_size_prefix(b"f")).await.expect("writes");
@@ -185,14 +185,14 @@ async fn offloaded_send_blocks_only_its_own_connection() {
     let content = test_content(300_000);
     let service = Rc::new(ScriptedService::default());
     let expected = set_up_response(&service, &[4, 4], &[(chunked_mem_file(&content), 0, content.len())], &content);
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let (mut cold, mut hot) = (running.connect().await, running.connect().await);
         cold.write_all(&with_size_prefix(b"f")).await.expect("writes");
         while service.offload_count.get() == 0 {
             tokio::task::yield_now().await;
         }
         cold.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        while service.calls.get() < 2 {
+        while service.call_count.get() < 2 {
             tokio::task::yield_now().await;
         }
         hot.write_all(&with_size_prefix(b"e")).await.expect("writes");
@@ -209,8 +209,8 @@ async fn offloaded_send_blocks_only_its_own_connection() {
 #[derive(Default)]
 struct SendSizeRecorder(std::sync::Mutex<Vec<usize>>);
 
-impl Observer for SendSizeRecorder {
-    fn bytes_out(&self, bytes: usize) {
+impl ConnectionObserver for SendSizeRecorder {
+    fn bytes_sent(&self, bytes: usize) {
         self.0.lock().expect("the lock should not be poisoned").push(bytes);
     }
 }
@@ -223,7 +223,8 @@ async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
     let service = Rc::new(ScriptedService { prefetch_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
     let expected =
         set_up_response(&service, gaps, &vec![(os_file(&content), 0, content.len()); gaps.len() - 1], &content);
-    let options = ListenerOptions { observer: Arc::clone(&sends) as Arc<dyn Observer>, ..options() };
+    let options =
+        ListenerOptions { observer: Arc::clone(&sends) as Arc<dyn ConnectionObserver>, ..test_listener_options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut readers = [running.connect().await, running.connect().await];
         for reader in &mut readers {

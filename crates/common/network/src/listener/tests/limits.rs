@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 async fn idle_connection_is_closed_unless_response_is_pending() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    let options = ListenerOptions { idle_max: Some(Duration::from_secs(600)), ..options() };
+    let options = ListenerOptions { idle_max: Some(Duration::from_secs(600)), ..test_listener_options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut idle = running.connect().await;
         let mut waiting = running.connect().await;
@@ -26,7 +26,7 @@ async fn idle_connection_is_closed_unless_response_is_pending() {
 
 #[tokio::test(start_paused = true)]
 async fn activity_extends_idle_deadline() {
-    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let started = tokio::time::Instant::now();
         tokio::time::advance(Duration::from_secs(400)).await;
@@ -41,7 +41,7 @@ async fn activity_extends_idle_deadline() {
 /// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
 async fn connection_that_sends_frame_too_slowly_is_closed() {
-    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let started = tokio::time::Instant::now();
         stream.write_all(&(100 * 1024 * 1024_i32).to_be_bytes()).await.expect("writes");
@@ -64,7 +64,7 @@ async fn connection_that_sends_frame_too_slowly_is_closed() {
 #[tokio::test]
 async fn peer_that_never_reads_gets_backpressure() {
     let service = Rc::new(ScriptedService::default());
-    let options = ListenerOptions { max_response_bytes: 200_000, ..options() };
+    let options = ListenerOptions { max_response_bytes: 200_000, ..test_listener_options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let flood: Vec<u8> = with_size_prefix(b"b").repeat(1000);
@@ -74,7 +74,7 @@ async fn peer_that_never_reads_gets_backpressure() {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("other connections should be served");
         }
-        let handled = service.calls.get() - 50;
+        let handled = service.call_count.get() - 50;
         assert!(handled < 400, "{handled} requests were handled for a peer that reads nothing");
         for _ in 0..1000 {
             assert_eq!(read_frame(&mut stream).await.expect("a response should arrive").len(), 100_000);
@@ -88,7 +88,7 @@ async fn peer_that_never_reads_gets_backpressure() {
 async fn pending_responses_per_connection_are_limited_to_max_pipelined() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    let options = ListenerOptions { max_pipelined: 10, ..options() };
+    let options = ListenerOptions { max_pipelined_responses: 10, ..test_listener_options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&with_size_prefix(b"l").repeat(1000)).await.expect("writes");
@@ -97,7 +97,7 @@ async fn pending_responses_per_connection_are_limited_to_max_pipelined() {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("other connections should be served");
         }
-        assert_eq!(service.calls.get(), 10 + 20);
+        assert_eq!(service.call_count.get(), 10 + 20);
         gate.open();
         for _ in 0..1000 {
             assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l");
@@ -112,7 +112,7 @@ async fn pending_responses_per_connection_are_limited_to_max_pipelined() {
 async fn responses_queued_behind_pending_response_count_toward_byte_limit() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    let options = ListenerOptions { max_response_bytes: 250_000, ..options() };
+    let options = ListenerOptions { max_response_bytes: 250_000, ..test_listener_options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[with_size_prefix(b"l"), with_size_prefix(b"b").repeat(200)].concat()).await.expect("writes");
@@ -121,7 +121,7 @@ async fn responses_queued_behind_pending_response_count_toward_byte_limit() {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("other connections should be served");
         }
-        assert_eq!(service.calls.get(), 1 + 3 + 20, "the third response should exceed the limit");
+        assert_eq!(service.call_count.get(), 1 + 3 + 20, "the third response should exceed the limit");
         gate.open();
         assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l");
         for _ in 0..200 {
@@ -135,7 +135,7 @@ async fn responses_queued_behind_pending_response_count_toward_byte_limit() {
 fn low_response_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
     let memory = ResponseMemory::new(30 * LARGE_RESPONSE_BYTES);
     let response_memory = Arc::clone(&memory);
-    (ListenerOptions { response_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
+    (ListenerOptions { response_memory, send_buffer_bytes: Some(4096), ..test_listener_options() }, memory)
 }
 
 /// The size of the test service's response to a `b` frame. The next two constants are the number of connections that
@@ -192,7 +192,7 @@ async fn unread_responses_are_bounded_across_connections() {
 async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
     let (options, memory) = low_response_memory();
     let closed = Arc::new(MemoryEventCounts::default());
-    let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
+    let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn ConnectionObserver>, ..options };
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut one = running.connect().await;
         one.write_all(&with_size_prefix(b"b").repeat(REQUESTS_PER_PEER)).await.expect("writes");
@@ -230,13 +230,13 @@ async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
 async fn peer_is_not_closed_for_unread_responses_queued_behind_pending_response() {
     let (options, _) = low_response_memory();
     let closed = Arc::new(MemoryEventCounts::default());
-    let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
+    let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn ConnectionObserver>, ..options };
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut waiting = running.connect().await;
         waiting.write_all(&[with_size_prefix(b"l"), with_size_prefix(b"b")].concat()).await.expect("writes");
-        while service.calls.get() < 2 {
+        while service.call_count.get() < 2 {
             tokio::task::yield_now().await;
         }
         let _deaf = connect_non_readers(&running).await;
@@ -257,18 +257,18 @@ async fn peer_is_not_closed_for_unread_responses_queued_behind_pending_response(
 async fn connection_with_many_pipelined_requests_yields_to_other_connections() {
     const PIPELINED_REQUESTS: usize = 200;
     let service = Rc::new(ScriptedService::default());
-    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(test_listener_options(), Rc::clone(&service), async |running: RunningListener| {
         let mut other = running.connect().await;
         let mut busy = [running.connect().await, running.connect().await];
         for stream in &mut busy {
             stream.write_all(&with_size_prefix(b"w").repeat(PIPELINED_REQUESTS)).await.expect("writes");
         }
-        while service.calls.get() == 0 {
+        while service.call_count.get() == 0 {
             tokio::task::yield_now().await;
         }
         other.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut other).await.expect("a response should arrive"), b"e");
-        let before = service.calls.get();
+        let before = service.call_count.get();
         assert!(
             before < PIPELINED_REQUESTS / 4,
             "{before} requests were handled before another connection's only request"
@@ -295,7 +295,7 @@ async fn per_ip_connection_limit_is_enforced() {
         read_frame(&mut second).await.expect("a response should arrive");
         assert!(is_closed(&mut running.connect().await).await);
         drop(first);
-        while quotas.total() > 1 {
+        while quotas.connection_count() > 1 {
             tokio::task::yield_now().await;
         }
         let mut third = running.connect().await;
@@ -310,9 +310,9 @@ async fn per_ip_connection_limit_is_enforced() {
 /// Covers attack S13 of `docs/internals/attacks.md`.
 #[test]
 fn connection_future_is_at_most_2_kib() {
-    fn bytes<F>(_: impl Fn(Transport, Peer, ConnectionResources<ScriptedService>) -> F) -> usize {
+    fn future_size_bytes<F>(_: impl Fn(Transport, Peer, ConnectionResources<ScriptedService>) -> F) -> usize {
         size_of::<F>()
     }
-    let bytes = bytes(connection::run::<ScriptedService>);
+    let bytes = future_size_bytes(connection::run::<ScriptedService>);
     assert!(bytes <= 2048, "{bytes} bytes");
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 
 const MIB: usize = 1 << 20;
 /// Number of connections whose half-sent frames together exceed the request memory.
-const PARTIAL_SENDERS: usize = 8;
+const PARTIAL_FRAME_SENDER_COUNT: usize = 8;
 
 #[derive(Default)]
 pub(super) struct MemoryEventCounts {
@@ -14,7 +14,7 @@ pub(super) struct MemoryEventCounts {
     pub(super) slow_closes: AtomicUsize,
 }
 
-impl Observer for MemoryEventCounts {
+impl ConnectionObserver for MemoryEventCounts {
     fn request_memory_blocked(&self) {
         self.memory_waits.fetch_add(1, Ordering::Relaxed);
     }
@@ -27,8 +27,8 @@ impl Observer for MemoryEventCounts {
 fn low_request_memory() -> (ListenerOptions, Arc<RequestMemory>, Arc<MemoryEventCounts>) {
     let (memory, counts) = (RequestMemory::new(MIB), Arc::new(MemoryEventCounts::default()));
     let request_memory = Arc::clone(&memory);
-    let observer = Arc::clone(&counts) as Arc<dyn Observer>;
-    (ListenerOptions { request_bytes_max: MIB, request_memory, observer, ..options() }, memory, counts)
+    let observer = Arc::clone(&counts) as Arc<dyn ConnectionObserver>;
+    (ListenerOptions { request_bytes_max: MIB, request_memory, observer, ..test_listener_options() }, memory, counts)
 }
 
 /// Sends the start of a 900,000-byte frame.
@@ -43,7 +43,7 @@ async fn wait_for_contention(memory: &RequestMemory) {
     }
 }
 
-async fn echo(stream: &mut TcpStream, bytes: usize) {
+async fn assert_echo_round_trip(stream: &mut TcpStream, bytes: usize) {
     let body = vec![b'e'; bytes];
     let (mut reader, mut writer) = stream.split();
     let frame = with_size_prefix(&body);
@@ -73,12 +73,12 @@ async fn partial_frames_do_not_starve_other_connections() {
         let started = tokio::time::Instant::now();
         let mut small = running.connect().await;
         for bytes in [1, 100, 16_000] {
-            echo(&mut small, bytes).await;
+            assert_echo_round_trip(&mut small, bytes).await;
         }
         assert_eq!(started.elapsed().as_millis(), 0, "a small request should not wait for memory");
         assert!(memory.used_bytes() <= 2 * MIB, "{} bytes", memory.used_bytes());
         let mut large = running.connect().await;
-        echo(&mut large, 800_000).await;
+        assert_echo_round_trip(&mut large, 800_000).await;
         assert!(started.elapsed().as_secs() < 60, "the request took {:?}", started.elapsed());
         let slow = counts.slow_closes.load(Ordering::Relaxed);
         assert!(slow > 0 && counts.memory_waits.load(Ordering::Relaxed) > 0, "{slow} slow connections were closed");
@@ -109,7 +109,7 @@ async fn slow_sender_is_closed_only_if_other_connections_wait_for_memory() {
                 dripping = slow.write_all(&[b'e'; 100]).await.is_ok();
             }
         };
-        tokio::join!(drip, echo(&mut other, 900_000));
+        tokio::join!(drip, assert_echo_round_trip(&mut other, 900_000));
         assert_eq!((counts.slow_closes.load(Ordering::Relaxed), memory.waiter_count()), (1, 0));
     })
     .await;
@@ -122,7 +122,7 @@ async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_lim
     let (options, memory, counts) = low_request_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = Vec::new();
-        for _ in 0..PARTIAL_SENDERS {
+        for _ in 0..PARTIAL_FRAME_SENDER_COUNT {
             let mut stream = running.connect().await;
             send_partial_frame(&mut stream, 400_000).await;
             streams.push(stream);
@@ -148,7 +148,7 @@ async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_lim
             ended.expect("the task should not panic");
             completed += 1;
         }
-        assert_eq!(completed, PARTIAL_SENDERS);
+        assert_eq!(completed, PARTIAL_FRAME_SENDER_COUNT);
         while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
@@ -161,13 +161,13 @@ async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_lim
 #[tokio::test]
 async fn backpressured_connection_releases_empty_buffer() {
     let (options, memory, _) = low_request_memory();
-    let options = ListenerOptions { max_pipelined: 1, ..options };
+    let options = ListenerOptions { max_pipelined_responses: 1, ..options };
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&with_size_prefix(&[b'l'; 300_000])).await.expect("writes");
-        while service.calls.get() == 0 || memory.used_bytes() > 0 {
+        while service.call_count.get() == 0 || memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
         gate.open();

@@ -36,7 +36,7 @@ impl TestCa {
     }
 
     /// Writes `ca.pem`, `node.pem` for `localhost`, and `alice.pem`.
-    fn write(&self, dir: &Path) {
+    fn write_pem_files(&self, dir: &Path) {
         let write = |name: &str, text: String| std::fs::write(dir.join(name), text).expect("writes");
         write("ca.pem", self.1.clone());
         for (name, hosts) in [("node", &["localhost"][..]), ("alice", &[])] {
@@ -49,7 +49,7 @@ impl TestCa {
 }
 
 /// Returns settings that trust the CA and present the certificate `identity`, if given.
-fn settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) -> TlsSettings {
+fn tls_settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) -> TlsSettings {
     let path = |name: &str| dir.join(name).display().to_string();
     let value = |name: &str| match name {
         "ssl.keystore.type" | "ssl.truststore.type" => Some("PEM".to_owned()),
@@ -61,12 +61,12 @@ fn settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) -> Tls
 }
 
 fn tls_listener_options(dir: &Path, further: &[(&str, &str)]) -> ListenerOptions {
-    let tls = TlsServer::new(settings(dir, Some("node.pem"), further)).expect("the TLS files should be valid");
-    ListenerOptions { tls: Some(tls), ..options() }
+    let tls = TlsServer::new(tls_settings(dir, Some("node.pem"), further)).expect("the TLS files should be valid");
+    ListenerOptions { tls: Some(tls), ..test_listener_options() }
 }
 
-fn client(dir: &Path, identity: Option<&str>) -> TlsClient {
-    TlsClient::new(settings(dir, identity, &[])).expect("the TLS files should be valid")
+fn tls_client(dir: &Path, identity: Option<&str>) -> TlsClient {
+    TlsClient::new(tls_settings(dir, identity, &[])).expect("the TLS files should be valid")
 }
 
 /// Sends an echo request and returns the response. The round trip is needed because with TLS 1.3, a client does not
@@ -74,10 +74,10 @@ fn client(dir: &Path, identity: Option<&str>) -> TlsClient {
 async fn send_echo(running: &RunningListener, client: &TlsClient, host: &str) -> io::Result<Vec<u8>> {
     let mut stream = client.connect(host, running.connect().await).await?;
     stream.write_all(&with_size_prefix(b"e!")).await?;
-    read(&mut stream).await
+    read_frame(&mut stream).await
 }
 
-async fn read(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u8>> {
+async fn read_frame(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u8>> {
     let len = stream.read_i32().await?;
     let mut body = vec![0; usize::try_from(len).expect("the size should not be negative")];
     stream.read_exact(&mut body).await?;
@@ -89,12 +89,13 @@ async fn read(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u8>> {
 #[tokio::test]
 async fn handshake_uses_x25519_without_hello_retry() {
     let dir = TempDir::new("tls-curve");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     with_listener(
         tls_listener_options(&dir, &[]),
         Rc::new(ScriptedService::default()),
         async |running: RunningListener| {
-            let stream = client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
+            let stream =
+                tls_client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
             let connection = stream.get_ref().1;
             assert_eq!(connection.handshake_kind(), Some(rustls::HandshakeKind::Full));
             let group =
@@ -110,9 +111,9 @@ async fn handshake_uses_x25519_without_hello_retry() {
 #[tokio::test]
 async fn server_cipher_preference_wins() {
     let dir = TempDir::new("tls-cipher");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     let both = ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_AES_128_GCM_SHA256");
-    let client = TlsClient::new(settings(&dir, None, &[both])).expect("the TLS files should be valid");
+    let client = TlsClient::new(tls_settings(&dir, None, &[both])).expect("the TLS files should be valid");
     for (named, chosen) in [(&[][..], "TLS13_AES_128_GCM_SHA256"), (&[both], "TLS13_AES_256_GCM_SHA384")] {
         with_listener(
             tls_listener_options(&dir, named),
@@ -145,7 +146,7 @@ fn single_curve_client_config(dir: &Path, version: &'static SupportedProtocolVer
 #[tokio::test]
 async fn client_with_only_p_384_can_connect() {
     let dir = TempDir::new("tls-p-384");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     with_listener(
         tls_listener_options(&dir, &[]),
         Rc::new(ScriptedService::default()),
@@ -172,7 +173,7 @@ async fn client_with_only_p_384_can_connect() {
 #[tokio::test]
 async fn frames_and_file_ranges_arrive_intact_over_tls() {
     let dir = TempDir::new("tls-frames");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     let content = test_content(3_000_000);
     for version in ["TLSv1.3", "TLSv1.2"] {
         let service = Rc::new(ScriptedService::default());
@@ -180,18 +181,19 @@ async fn frames_and_file_ranges_arrive_intact_over_tls() {
             tls_listener_options(&dir, &[("ssl.enabled.protocols", version), ("ssl.client.auth", "requested")]);
         with_listener(options, Rc::clone(&service), async |running: RunningListener| {
             let stream = running.connect().await;
-            let mut stream = client(&dir, Some("alice.pem")).connect("localhost", stream).await.expect("TLS begins");
+            let mut stream =
+                tls_client(&dir, Some("alice.pem")).connect("localhost", stream).await.expect("TLS begins");
             stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
-            assert_eq!(read(&mut stream).await.expect("the echo should arrive")[1..], content[..200_000]);
+            assert_eq!(read_frame(&mut stream).await.expect("the echo should arrive")[1..], content[..200_000]);
             let file_ranges = [(os_file(&content), 5, 2_500_000), (os_file(&content), 0, 10)];
             let expected = set_up_response(&service, &[10, 3, 4], &file_ranges, &content);
             stream.write_all(&with_size_prefix(b"f")).await.expect("writes");
             assert!(
-                read(&mut stream).await.expect("files") == expected,
+                read_frame(&mut stream).await.expect("files") == expected,
                 "the file ranges are misplaced in the response"
             );
             assert_eq!(
-                send_echo(&running, &client(&dir, None), "localhost")
+                send_echo(&running, &tls_client(&dir, None), "localhost")
                     .await
                     .expect("a client certificate should not be required"),
                 b"e!"
@@ -208,12 +210,12 @@ async fn frames_and_file_ranges_arrive_intact_over_tls() {
 #[tokio::test]
 async fn invalid_certificates_are_rejected() {
     let (dir, foreign) = (TempDir::new("tls-own"), TempDir::new("tls-foreign"));
-    TestCa::new().write(&dir);
-    TestCa::new().write(&foreign);
+    TestCa::new().write_pem_files(&dir);
+    TestCa::new().write_pem_files(&foreign);
     let service = Rc::new(ScriptedService::default());
     let options = tls_listener_options(&dir, &[("ssl.client.auth", "required")]);
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
-        let alice = client(&dir, Some("alice.pem"));
+        let alice = tls_client(&dir, Some("alice.pem"));
         assert_eq!(
             send_echo(&running, &alice, "localhost").await.expect("alice's certificate should be accepted"),
             b"e!"
@@ -223,21 +225,21 @@ async fn invalid_certificates_are_rejected() {
             "the certificate should be valid only for localhost"
         );
         assert!(
-            send_echo(&running, &client(&dir, None), "localhost").await.is_err(),
+            send_echo(&running, &tls_client(&dir, None), "localhost").await.is_err(),
             "a client certificate should be required"
         );
         assert!(
-            send_echo(&running, &client(&foreign, None), "localhost").await.is_err(),
+            send_echo(&running, &tls_client(&foreign, None), "localhost").await.is_err(),
             "the client should not trust the node's CA"
         );
         let forged = std::fs::read(foreign.join("alice.pem")).expect("reads");
         std::fs::write(dir.join("forged.pem"), forged).expect("writes");
-        let forged = client(&dir, Some("forged.pem"));
+        let forged = tls_client(&dir, Some("forged.pem"));
         assert!(
             send_echo(&running, &forged, "localhost").await.is_err(),
             "a certificate for alice from another CA should be rejected"
         );
-        let any_host = TlsClient::new(settings(&dir, Some("alice.pem"), &[]).skip_hostname_verification());
+        let any_host = TlsClient::new(tls_settings(&dir, Some("alice.pem"), &[]).skip_hostname_verification());
         let any_host = any_host.expect("the TLS files should be valid");
         assert_eq!(
             send_echo(&running, &any_host, "other.example").await.expect("the host name should not be verified"),
@@ -249,7 +251,7 @@ async fn invalid_certificates_are_rejected() {
         while !is_closed(&mut stream).await {}
     })
     .await;
-    assert_eq!(service.calls.get(), 2, "rejected clients should not reach the service");
+    assert_eq!(service.call_count.get(), 2, "rejected clients should not reach the service");
 }
 
 /// Self-signed certificates without a CA: each side has the other's in its truststore, as in many Kafka clusters.
@@ -264,7 +266,7 @@ async fn self_signed_certificate_in_truststore_is_accepted() {
     std::fs::write(dir.join("node.pem"), key.serialize_pem() + &certificate).expect("writes");
     let options = tls_listener_options(&dir, &[("ssl.client.auth", "required")]);
     with_listener(options, Rc::default(), async |running: RunningListener| {
-        let both = client(&dir, Some("node.pem"));
+        let both = tls_client(&dir, Some("node.pem"));
         assert_eq!(
             send_echo(&running, &both, "localhost").await.expect("the self-signed certificate should be trusted"),
             b"e!"
@@ -277,14 +279,14 @@ async fn self_signed_certificate_in_truststore_is_accepted() {
 #[tokio::test]
 async fn replaced_certificate_files_apply_to_new_connections() {
     let dir = TempDir::new("tls-replaced");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     let options = tls_listener_options(&dir, &[]);
     let tls = options.tls.clone().expect("the listener should have TLS");
     with_listener(options, Rc::default(), async |running: RunningListener| {
-        let before = client(&dir, None);
+        let before = tls_client(&dir, None);
         let mut open = before.connect("localhost", running.connect().await).await.expect("TLS begins");
-        TestCa::new().write(&dir);
-        let after = client(&dir, None);
+        TestCa::new().write_pem_files(&dir);
+        let after = tls_client(&dir, None);
         assert!(send_echo(&running, &after, "localhost").await.is_err(), "the new files should not be loaded yet");
         tls.reload_if_changed();
         assert_eq!(
@@ -293,7 +295,7 @@ async fn replaced_certificate_files_apply_to_new_connections() {
         );
         assert!(send_echo(&running, &before, "localhost").await.is_err());
         open.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read(&mut open).await.expect("the existing connection should stay open"), b"e");
+        assert_eq!(read_frame(&mut open).await.expect("the existing connection should stay open"), b"e");
         // An unreadable certificate leaves the previous one in use.
         std::fs::write(dir.join("node.pem"), "half a file").expect("writes");
         tls.reload_if_changed();
@@ -311,7 +313,7 @@ async fn replaced_certificate_files_apply_to_new_connections() {
 #[tokio::test(start_paused = true)]
 async fn stalled_tls_handshake_times_out() {
     let dir = TempDir::new("tls-silent");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     with_listener(tls_listener_options(&dir, &[]), Rc::default(), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[22, 3, 1]).await.expect("writes");

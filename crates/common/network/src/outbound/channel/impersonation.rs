@@ -3,11 +3,11 @@
 //! If the service simply logged in with the user's credentials, host-based ACLs and the audit log would see the node's
 //! address instead of the user's. The service therefore first verifies the user's credentials with a separate login. It
 //! then connects as the node, and asks the broker to authorize the connection as that user at the user's address. See
-//! [`IDENTITY`].
+//! [`IDENTITY_TAG`].
 
 use super::{Channel, ChannelError, ChannelOptions};
 use crate::outbound::client_security::ClientSecurity;
-use protocol::extension::IDENTITY;
+use protocol::extension::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::wire::UnknownTags;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ impl Channel {
         let options =
             ChannelOptions { security: user.login.clone(), on_behalf_of: None, ..self.shared.options.clone() };
         let login = Channel::connect(&user.login_address, options).await?;
-        self.identity(format!("{} {}", user.host, login.principal().await?)).await?;
+        self.send_identity_request(format!("{} {}", user.host, login.principal().await?)).await?;
         if let Some(end) = *login.shared.session_end.lock() {
             self.limit_session_end(end);
         }
@@ -43,21 +43,21 @@ impl Channel {
     /// # Errors
     /// Returns [`ChannelError::AuthenticationFailed`] if the broker is not a Thalweg broker.
     pub async fn principal(&self) -> Result<String, ChannelError> {
-        let identity = self.identity(String::new()).await?;
+        let identity = self.send_identity_request(String::new()).await?;
         Ok(identity.split_once(' ').map_or(&*identity, |(_, principal)| principal).to_owned())
     }
 
-    async fn identity(&self, value: String) -> Result<String, ChannelError> {
+    async fn send_identity_request(&self, value: String) -> Result<String, ChannelError> {
         let options = &self.shared.options;
         let request = ApiVersionsRequest {
             client_software_name: options.software_name.as_str().into(),
             client_software_version: options.software_version.as_str().into(),
-            unknown_tags: UnknownTags::single(IDENTITY, value.into_bytes()),
+            unknown_tags: UnknownTags::single(IDENTITY_TAG, value.into_bytes()),
             ..ApiVersionsRequest::default()
         };
-        let frame = self.send(&request, self.negotiate::<ApiVersionsRequest<'_>>(3..=i16::MAX)?).await?;
+        let frame = self.send(&request, self.negotiate_version::<ApiVersionsRequest<'_>>(3..=i16::MAX)?).await?;
         let identity =
-            frame.decode()?.unknown_tags.get(IDENTITY).map(|text| String::from_utf8_lossy(text).into_owned());
+            frame.decode()?.unknown_tags.get(IDENTITY_TAG).map(|text| String::from_utf8_lossy(text).into_owned());
         let reason = "cannot act on behalf of a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
         identity.ok_or_else(|| ChannelError::AuthenticationFailed { address: self.address(), reason: reason.into() })
     }

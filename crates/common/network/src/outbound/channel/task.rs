@@ -23,14 +23,14 @@ const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 const MAX_FRAMES_PER_WRITE: usize = 32;
 
 /// A request that a `Channel` handle passes to the task that owns the socket.
-pub(super) struct Command {
+pub(super) struct SendCommand {
     pub(super) frame: Vec<u8>,
     pub(super) correlation_id: i32,
-    pub(super) completion: Completion,
+    pub(super) completion: CompletionSender,
 }
 
 /// How the caller is notified: with the response, or once the request is written.
-pub(super) enum Completion {
+pub(super) enum CompletionSender {
     /// Receives the response, including its size prefix.
     OnResponse(oneshot::Sender<Vec<u8>>),
     /// Signaled when the kernel has accepted the last byte of a request that has no response.
@@ -45,21 +45,21 @@ struct QueuedFrame {
 
 /// State shared by the connection's task and its handles.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct ConnectionState {
     pub(super) close_reason: OnceLock<Arc<str>>,
     pub(super) abort: tokio::sync::Notify,
 }
 
 /// The idle timer of a connection (`connections.max.idle.ms`).
-struct Idle {
+struct IdleTimer {
     max: Duration,
     last_used_at: Instant,
     timer: Pin<Box<Sleep>>,
 }
 
-impl Idle {
-    fn new(max: Duration) -> Idle {
-        Idle { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
+impl IdleTimer {
+    fn new(max: Duration) -> IdleTimer {
+        IdleTimer { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
     }
 
     /// Returns whether the idle timeout has passed since the last request or response. To avoid resetting the timer on
@@ -76,10 +76,10 @@ impl Idle {
     }
 }
 
-pub(super) struct Task {
+pub(super) struct ConnectionTask {
     transport: Transport,
-    commands: mpsc::Receiver<Command>,
-    state: Arc<State>,
+    commands: mpsc::Receiver<SendCommand>,
+    state: Arc<ConnectionState>,
     max_in_flight: usize,
     input: ReceiveBuffer<NoPool>,
     send_queue: VecDeque<QueuedFrame>,
@@ -88,16 +88,16 @@ pub(super) struct Task {
     unsent_bytes: usize,
     /// The requests awaiting responses. A broker responds in request order.
     in_flight: VecDeque<(i32, oneshot::Sender<Vec<u8>>)>,
-    idle: Option<Idle>,
+    idle: Option<IdleTimer>,
     /// Set once no more requests can arrive.
     closing: bool,
 }
 
-impl Task {
+impl ConnectionTask {
     pub(super) fn new(
         transport: Transport,
-        commands: mpsc::Receiver<Command>,
-        state: Arc<State>,
+        commands: mpsc::Receiver<SendCommand>,
+        state: Arc<ConnectionState>,
         options: &ChannelOptions,
     ) -> Self {
         Self {
@@ -110,7 +110,7 @@ impl Task {
             front_sent_bytes: 0,
             unsent_bytes: 0,
             in_flight: VecDeque::new(),
-            idle: options.idle_max.map(Idle::new),
+            idle: options.idle_max.map(IdleTimer::new),
             closing: false,
         }
     }
@@ -132,11 +132,11 @@ impl Task {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
             let progressed = self.take_commands(cx);
-            let sent = match self.send(cx) {
+            let sent = match self.write_queued_frames(cx) {
                 Ok(sent) => sent,
                 Err(error) => return Poll::Ready(error.to_string()),
             };
-            let received = match self.receive(cx) {
+            let received = match self.receive_responses(cx) {
                 Ok(received) => received,
                 Err(reason) => return Poll::Ready(reason.into()),
             };
@@ -180,11 +180,11 @@ impl Task {
                     self.record_activity();
                     self.unsent_bytes += command.frame.len();
                     let on_write = match command.completion {
-                        Completion::OnResponse(reply) => {
+                        CompletionSender::OnResponse(reply) => {
                             self.in_flight.push_back((command.correlation_id, reply));
                             None
                         }
-                        Completion::OnWrite(on_write) => Some(on_write),
+                        CompletionSender::OnWrite(on_write) => Some(on_write),
                     };
                     self.send_queue.push_back(QueuedFrame { frame: command.frame, on_write });
                 }
@@ -193,7 +193,7 @@ impl Task {
         received
     }
 
-    fn send(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+    fn write_queued_frames(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut moved = false;
         while !self.send_queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_FRAMES_PER_WRITE];
@@ -207,7 +207,7 @@ impl Task {
                 Poll::Pending => return Ok(moved),
                 Poll::Ready(sent) => {
                     moved = true;
-                    self.advance(sent?);
+                    self.advance_send_queue(sent?);
                 }
             }
         }
@@ -217,7 +217,7 @@ impl Task {
         }
     }
 
-    fn advance(&mut self, mut sent: usize) {
+    fn advance_send_queue(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
         while let Some(front) = self.send_queue.front_mut() {
             let left = front.frame.len() - self.front_sent_bytes;
@@ -233,7 +233,7 @@ impl Task {
         }
     }
 
-    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
+    fn receive_responses(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
             // `WaitingForMemory` cannot occur here, because client connections do not use the shared memory budget.
             Ok(ReceiveOutcome::WouldBlock | ReceiveOutcome::WaitingForMemory) => return Ok(false),

@@ -25,13 +25,13 @@ async fn read_request(stream: &mut TcpStream) -> (i16, i16, i32) {
     )
 }
 
-fn response(key: ApiKey, version: i16, id: i32, body: &impl Encode) -> Vec<u8> {
+fn encode_response(key: ApiKey, version: i16, id: i32, body: &impl Encode) -> Vec<u8> {
     let mut writer = Writer::default();
     frame::encode_response(id, key, version, body, &mut writer).expect("encodes");
     writer.buf
 }
 
-fn versions(error: i16, metadata_max: i16) -> ApiVersionsResponse<'static> {
+fn api_versions_response(error: i16, metadata_max: i16) -> ApiVersionsResponse<'static> {
     let range = |api_key, max_version| ApiVersion { api_key, min_version: 0, max_version, ..ApiVersion::default() };
     ApiVersionsResponse {
         error_code: error,
@@ -45,11 +45,14 @@ async fn accept(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().await.expect("accepts");
     let (key, version, id) = read_request(&mut stream).await;
     assert_eq!(key, 18);
-    stream.write_all(&response(ApiKey::ApiVersions, version, id, &versions(0, 9))).await.expect("writes");
+    stream
+        .write_all(&encode_response(ApiKey::ApiVersions, version, id, &api_versions_response(0, 9)))
+        .await
+        .expect("writes");
     stream
 }
 
-fn cluster(name: &str) -> MetadataResponse<'static> {
+fn metadata_response(name: &str) -> MetadataResponse<'static> {
     MetadataResponse { cluster_id: Some(name.to_owned().into()), ..MetadataResponse::default() }
 }
 
@@ -60,22 +63,31 @@ async fn api_versions_is_retried_with_older_version_after_unsupported_version_er
         let (mut stream, _) = listener.accept().await.expect("accepts");
         let (_, first, id) = read_request(&mut stream).await;
         assert!(first >= 3);
-        stream.write_all(&response(ApiKey::ApiVersions, 0, id, &versions(35, 5))).await.expect("writes");
+        stream
+            .write_all(&encode_response(ApiKey::ApiVersions, 0, id, &api_versions_response(35, 5)))
+            .await
+            .expect("writes");
         let (_, second, id) = read_request(&mut stream).await;
         assert_eq!(second, 2);
-        stream.write_all(&response(ApiKey::ApiVersions, 2, id, &versions(0, 5))).await.expect("writes");
+        stream
+            .write_all(&encode_response(ApiKey::ApiVersions, 2, id, &api_versions_response(0, 5)))
+            .await
+            .expect("writes");
         stream
     };
     let (_stream, channel) = tokio::join!(broker, Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
     assert_eq!(channel.broker_versions(ApiKey::Metadata), Some(VersionRange { min: 0, max: 5 }));
-    assert_eq!(channel.negotiate::<MetadataRequest<'_>>(0..=i16::MAX).expect("there should be a common version"), 5);
+    assert_eq!(
+        channel.negotiate_version::<MetadataRequest<'_>>(0..=i16::MAX).expect("there should be a common version"),
+        5
+    );
     let error = channel
-        .negotiate::<MetadataRequest<'_>>(6..=i16::MAX)
+        .negotiate_version::<MetadataRequest<'_>>(6..=i16::MAX)
         .expect_err("there should be no common version")
         .to_string();
     assert!(error.contains("Metadata in versions 0-5"), "{error}");
-    assert!(channel.negotiate::<ApiVersionsRequest<'_>>(3..=4).is_err());
+    assert!(channel.negotiate_version::<ApiVersionsRequest<'_>>(3..=4).is_err());
 }
 
 #[tokio::test]
@@ -91,7 +103,7 @@ async fn responses_are_matched_to_requests_when_many_are_in_flight() {
         let responses = ids
             .iter()
             .enumerate()
-            .map(|(i, id)| response(ApiKey::Metadata, 9, *id, &cluster(&"x".repeat(1 + i * 1500))));
+            .map(|(i, id)| encode_response(ApiKey::Metadata, 9, *id, &metadata_response(&"x".repeat(1 + i * 1500))));
         let bytes: Vec<u8> = responses.collect::<Vec<_>>().concat();
         for part in bytes.chunks(7777) {
             stream.write_all(part).await.expect("writes");
@@ -101,7 +113,7 @@ async fn responses_are_matched_to_requests_when_many_are_in_flight() {
     let mut started = Vec::new();
     for _ in 0..20 {
         let request = MetadataRequest::default();
-        started.push(channel.start(&request, 9, Duration::from_secs(10)).await.expect("sent"));
+        started.push(channel.start_request(&request, 9, Duration::from_secs(10)).await.expect("sent"));
     }
     for (i, in_flight) in started.into_iter().enumerate() {
         let frame = in_flight.response().await.expect("answered");
@@ -130,7 +142,7 @@ async fn wrong_correlation_id_closes_channel() {
     let channel = channel.expect("connects");
     let broker = async {
         let (_, _, id) = read_request(&mut stream).await;
-        stream.write_all(&response(ApiKey::Metadata, 9, id + 1, &cluster("x"))).await.expect("writes");
+        stream.write_all(&encode_response(ApiKey::Metadata, 9, id + 1, &metadata_response("x"))).await.expect("writes");
     };
     let request = MetadataRequest::default();
     let (error, ()) = tokio::join!(channel.send(&request, 9), broker);
@@ -174,7 +186,10 @@ async fn channel_closes_after_idle_timeout_with_no_request_in_flight() {
         let (_, version, id) = read_request(&mut stream).await;
         // An in-flight request keeps the channel open.
         tokio::time::advance(Duration::from_secs(20)).await;
-        stream.write_all(&response(ApiKey::Metadata, version, id, &cluster("c"))).await.expect("writes");
+        stream
+            .write_all(&encode_response(ApiKey::Metadata, version, id, &metadata_response("c")))
+            .await
+            .expect("writes");
     };
     let (result, ()) = tokio::join!(channel.send(&request, 5), respond);
     result.expect("a response should arrive");

@@ -35,19 +35,19 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
     };
     let newest = ApiKey::ApiVersions.stable_versions().map_or(0, |versions| *versions.end());
     let frame = channel.send(&request, newest).await?;
-    let response = decode(frame.body(), newest)?;
+    let response = decode_api_versions(frame.body(), newest)?;
     if response.error_code != ErrorCode::UnsupportedVersion.code() {
         return parse_response(channel, &response);
     }
     let known = response.api_keys.iter().find(|known| known.api_key == ApiKey::ApiVersions.code());
     let version = known.map_or(0, |known| known.max_version.min(newest)).max(0);
     let frame = channel.send(&request, version).await?;
-    parse_response(channel, &decode(frame.body(), version)?)
+    parse_response(channel, &decode_api_versions(frame.body(), version)?)
 }
 
 /// Decodes an ApiVersions response. The error code comes first in every version; with UNSUPPORTED_VERSION, the response
 /// uses version 0.
-fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelError> {
+fn decode_api_versions(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelError> {
     let failed = |error| ChannelError::Decode { api: ApiKey::ApiVersions.name(), error };
     let error_code = Reader::new(body).i16().map_err(failed)?;
     let version = if error_code == ErrorCode::UnsupportedVersion.code() { 0 } else { version };

@@ -17,7 +17,7 @@ async fn listen() -> (TcpListener, Address) {
 }
 
 /// Responds to `times` ApiVersions requests.
-async fn respond(stream: &mut TcpStream, times: usize) {
+async fn respond_to_api_versions(stream: &mut TcpStream, times: usize) {
     for _ in 0..times {
         let size = stream.read_i32().await.expect("a request should arrive") as usize;
         let mut frame = vec![0; size];
@@ -44,7 +44,7 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
-        respond(&mut stream, 2).await;
+        respond_to_api_versions(&mut stream, 2).await;
         // Read the second request, and then close the connection.
         let size = stream.read_i32().await.expect("another request should arrive") as usize;
         stream.read_exact(&mut vec![0; size]).await.expect("the whole request should arrive");
@@ -52,7 +52,7 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
         let (mut stream, _) = listener.accept().await.expect("a liveness probe connection should arrive");
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
         let (mut stream, _) = listener.accept().await.expect("a third connection should arrive");
-        respond(&mut stream, 2).await;
+        respond_to_api_versions(&mut stream, 2).await;
     });
     assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
     assert!(matches!(send_api_versions(&peers, &address).await, Err(PeerError::Disconnected(_))));
@@ -113,6 +113,6 @@ async fn request_times_out_during_handshake_without_failing_others() {
     let (patient, hasty) = (start(TIMEOUT), start(Duration::from_millis(1)));
     assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::TimedOut)));
     let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
-    respond(&mut stream, 2).await;
+    respond_to_api_versions(&mut stream, 2).await;
     assert_eq!(patient.response(|_| ()).await, Ok(()));
 }

@@ -20,8 +20,8 @@ const KEY_BYTES_MAX: u64 = 1 << 38;
 const SEND_OVERHEAD_BYTES: u64 = 32;
 
 /// The record type for alerts, and the `close_notify` alert (RFC 8446, sections 5.1 and 6.1).
-const ALERT: u8 = 21;
-const CLOSE_NOTIFY: [u8; 2] = [1, 0];
+const ALERT_RECORD_TYPE: u8 = 21;
+const CLOSE_NOTIFY_ALERT: [u8; 2] = [1, 0];
 
 /// A socket whose TLS records are encrypted and decrypted by the kernel.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct KernelTls {
     pub(crate) socket: TcpStream,
     /// The certificate that the client presented.
     pub(crate) peer_certificate: Option<Arc<[u8]>>,
-    key_bytes_left: u64,
+    bytes_until_key_limit: u64,
 }
 
 /// Prepares a socket for [`KernelTls::from_handshake`]. If the kernel lacks TLS support, leaves the socket unchanged, logs a
@@ -68,7 +68,7 @@ impl KernelTls {
                 },
             )?;
         }
-        Ok(KernelTls { socket, peer_certificate, key_bytes_left: KEY_BYTES_MAX })
+        Ok(KernelTls { socket, peer_certificate, bytes_until_key_limit: KEY_BYTES_MAX })
     }
 
     /// Counts sent bytes toward the key's usage limit.
@@ -76,9 +76,9 @@ impl KernelTls {
     /// # Errors
     ///
     /// Fails if the limit is reached. The connection must then be closed.
-    pub(crate) fn count(&mut self, sent: usize) -> Result<(), String> {
-        let left = self.key_bytes_left.checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
-        self.key_bytes_left =
+    pub(crate) fn record_sent_bytes(&mut self, sent: usize) -> Result<(), String> {
+        let left = self.bytes_until_key_limit.checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
+        self.bytes_until_key_limit =
             left.ok_or("the TLS key reached its 256 GiB limit, and the kernel does not support key updates")?;
         Ok(())
     }
@@ -94,12 +94,12 @@ impl KernelTls {
         /// A socket control message (cmsg) whose one-byte payload is the TLS record type.
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
-        let mut alert = CLOSE_NOTIFY;
+        let mut alert = CLOSE_NOTIFY_ALERT;
         let mut bytes = libc::iovec { iov_base: alert.as_mut_ptr().cast(), iov_len: alert.len() };
         // SAFETY: all-zero bytes are valid for both header structs. The message points to values that outlive the call,
         // with their correct sizes, and the kernel retains no pointers to them.
         unsafe {
-            let mut record = RecordType(std::mem::zeroed(), ALERT);
+            let mut record = RecordType(std::mem::zeroed(), ALERT_RECORD_TYPE);
             (record.0.cmsg_level, record.0.cmsg_type) = (libc::SOL_TLS, libc::TLS_SET_RECORD_TYPE);
             record.0.cmsg_len = libc::CMSG_LEN(1) as _;
             let mut message: libc::msghdr = std::mem::zeroed();
@@ -146,8 +146,8 @@ mod tests {
         let socket = TcpStream::connect(listener.local_addr().expect("the listener should have an address"))
             .await
             .expect("the client should connect");
-        let mut tls = KernelTls { socket, peer_certificate: None, key_bytes_left: KEY_BYTES_MAX };
-        let sends = (0..1_000).take_while(|_| tls.count(1 << 30).is_ok()).count();
+        let mut tls = KernelTls { socket, peer_certificate: None, bytes_until_key_limit: KEY_BYTES_MAX };
+        let sends = (0..1_000).take_while(|_| tls.record_sent_bytes(1 << 30).is_ok()).count();
         assert_eq!(sends, 255);
     }
 }

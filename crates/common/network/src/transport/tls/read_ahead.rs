@@ -18,7 +18,7 @@ const READ_BYTES: usize = 32 * 1024;
 
 thread_local! {
     /// Scratch buffer, used by one connection at a time and only within one call.
-    static READ: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static READ_SCRATCH_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A socket that reads ahead.
@@ -118,7 +118,7 @@ impl AsyncRead for ReadAheadSocket {
             this.read_buffered(buffer);
             return Poll::Ready(Ok(()));
         }
-        READ.with_borrow_mut(|shared| {
+        READ_SCRATCH_BUFFER.with_borrow_mut(|shared| {
             shared.resize(READ_BYTES, 0);
             let mut read = ReadBuf::new(shared);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;

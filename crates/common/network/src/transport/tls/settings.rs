@@ -33,27 +33,27 @@ pub enum ClientAuth {
 
 /// The location of a keystore or truststore.
 #[derive(Clone, Debug)]
-enum Source {
+enum StoreSource {
     File(PathBuf),
     /// PEM text in the config itself.
     Inline(Secret),
 }
 
 #[derive(Clone, Debug)]
-struct Store {
+struct StoreSettings {
     /// The name of the store's config, for error messages.
     config: &'static str,
-    source: Source,
+    source: StoreSource,
     kind: StoreKind,
     password: Option<Secret>,
     key_password: Option<Secret>,
 }
 
-impl Store {
+impl StoreSettings {
     fn load(&self) -> Result<KeyStore, ConfigError> {
         let bytes = match &self.source {
-            Source::File(path) => std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?,
-            Source::Inline(text) => text.expose_secret().as_bytes().to_vec(),
+            StoreSource::File(path) => std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?,
+            StoreSource::Inline(text) => text.expose_secret().as_bytes().to_vec(),
         };
         let read = KeyStore::read(&bytes, self.kind, self.password.as_ref(), self.key_password.as_ref());
         Ok(read.map_err(|reason| self.error_message(&reason))?)
@@ -61,8 +61,8 @@ impl Store {
 
     fn error_message(&self, reason: &str) -> String {
         match &self.source {
-            Source::File(path) => format!("{} {} cannot be used: {reason}", self.config, path.display()),
-            Source::Inline(_) => format!("{} cannot be used: {reason}", self.config),
+            StoreSource::File(path) => format!("{} {} cannot be used: {reason}", self.config, path.display()),
+            StoreSource::Inline(_) => format!("{} cannot be used: {reason}", self.config),
         }
     }
 }
@@ -70,8 +70,8 @@ impl Store {
 /// The `ssl.*` configs of a listener or a client.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    keys: Option<Store>,
-    truststore: Option<Store>,
+    keys: Option<StoreSettings>,
+    truststore: Option<StoreSettings>,
     client_auth: ClientAuth,
     versions: Vec<&'static SupportedProtocolVersion>,
     cipher_suites: Vec<String>,
@@ -103,7 +103,7 @@ impl TlsSettings {
             keys: key_source(&value)?,
             truststore: parse_truststore(&value)?,
             client_auth,
-            versions: versions(&listed("ssl.enabled.protocols"))?,
+            versions: parse_tls_versions(&listed("ssl.enabled.protocols"))?,
             cipher_suites: listed("ssl.cipher.suites"),
             verify_hostname: true,
             kernel_tls_enabled: value("thalweg.ssl.kernel.enable")
@@ -119,10 +119,10 @@ impl TlsSettings {
     }
 
     /// Returns the paths of the keystore and truststore files.
-    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub(super) fn store_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.keys.iter().chain(&self.truststore).filter_map(|store| match &store.source {
-            Source::File(path) => Some(path),
-            Source::Inline(_) => None,
+            StoreSource::File(path) => Some(path),
+            StoreSource::Inline(_) => None,
         })
     }
 
@@ -146,7 +146,9 @@ impl TlsSettings {
         Ok(Arc::new(provider))
     }
 
-    fn key(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
+    fn load_certificates_and_key(
+        &self,
+    ) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else { return Ok(None) };
         let KeyEntry { key, chain } =
             store.load()?.keys.into_iter().next().ok_or_else(|| store.error_message("it contains no private key"))?;
@@ -193,13 +195,13 @@ fn default_provider() -> CryptoProvider {
     provider
 }
 
-fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
+fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSettings>, ConfigError> {
     let key_password = value("ssl.key.password").map(Secret::new);
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
             .ok_or("ssl.keystore.key is set, but ssl.keystore.certificate.chain is missing")?;
-        let source = Source::Inline(Secret::new(format!("{key}\n{chain}")));
-        return Ok(Some(Store {
+        let source = StoreSource::Inline(Secret::new(format!("{key}\n{chain}")));
+        return Ok(Some(StoreSettings {
             config: "ssl.keystore.key",
             source,
             kind: StoreKind::Pem,
@@ -208,25 +210,25 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, C
         }));
     }
     let Some(path) = value("ssl.keystore.location") else { return Ok(None) };
-    Ok(Some(Store {
+    Ok(Some(StoreSettings {
         config: "ssl.keystore.location",
-        source: Source::File(path.into()),
+        source: StoreSource::File(path.into()),
         kind: parse_store_kind(value, "ssl.keystore.type")?,
         password: value("ssl.keystore.password").map(Secret::new),
         key_password,
     }))
 }
 
-fn parse_truststore(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
+fn parse_truststore(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSettings>, ConfigError> {
     let (config, source, kind) = if let Some(text) = value("ssl.truststore.certificates") {
-        ("ssl.truststore.certificates", Source::Inline(Secret::new(text)), StoreKind::Pem)
+        ("ssl.truststore.certificates", StoreSource::Inline(Secret::new(text)), StoreKind::Pem)
     } else if let Some(path) = value("ssl.truststore.location") {
-        ("ssl.truststore.location", Source::File(path.into()), parse_store_kind(value, "ssl.truststore.type")?)
+        ("ssl.truststore.location", StoreSource::File(path.into()), parse_store_kind(value, "ssl.truststore.type")?)
     } else {
         return Ok(None);
     };
     let password = value("ssl.truststore.password").map(Secret::new);
-    Ok(Some(Store { config, source, kind, password, key_password: None }))
+    Ok(Some(StoreSettings { config, source, kind, password, key_password: None }))
 }
 
 fn parse_store_kind(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, ConfigError> {
@@ -234,7 +236,7 @@ fn parse_store_kind(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Res
     StoreKind::parse(&kind).map_err(|reason| format!("{config}: {reason}").into())
 }
 
-fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
+fn parse_tls_versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
     let known = |name: &str| match name {
         "TLSv1.2" => Ok(&TLS12),
         "TLSv1.3" => Ok(&TLS13),
@@ -252,14 +254,14 @@ fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, 
 /// first asks for a second ClientHello. P-384 costs ten times as much as the other curves, so it is kept in a separate
 /// config for clients that need it.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct ServerConfigsByCurve {
     /// The config without P-384.
     fast_curves: Arc<ServerConfig>,
     /// The config with only P-384.
     p384_only: Arc<ServerConfig>,
 }
 
-impl Server {
+impl ServerConfigsByCurve {
     /// Returns the config for a client that supports `curves`, which is `None` if the client lists none.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
         let is_slow = |curves: &[NamedGroup]| !FAST_CURVES.iter().any(|quick| curves.contains(&quick.name()));
@@ -268,31 +270,34 @@ impl Server {
 }
 
 /// Loads the files and builds both server configs.
-pub(super) fn server(settings: &TlsSettings) -> Result<Server, ConfigError> {
-    Ok(Server {
-        fast_curves: Arc::new(with_curves(settings, FAST_CURVES)?),
-        p384_only: Arc::new(with_curves(settings, &[SECP384R1])?),
+pub(super) fn build_server_configs(settings: &TlsSettings) -> Result<ServerConfigsByCurve, ConfigError> {
+    Ok(ServerConfigsByCurve {
+        fast_curves: Arc::new(server_config_with_curves(settings, FAST_CURVES)?),
+        p384_only: Arc::new(server_config_with_curves(settings, &[SECP384R1])?),
     })
 }
 
-fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup]) -> Result<ServerConfig, ConfigError> {
+fn server_config_with_curves(
+    settings: &TlsSettings,
+    curves: &[&'static dyn SupportedKxGroup],
+) -> Result<ServerConfig, ConfigError> {
     let provider = Arc::new(CryptoProvider { kx_groups: curves.to_vec(), ..(*settings.crypto_provider()?).clone() });
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
         client_auth => {
-            let (roots, trusted) = settings.load_trusted_roots()?.ok_or(
+            let (roots, truststore_certificates) = settings.load_trusted_roots()?.ok_or(
                 "ssl.client.auth requires a truststore to verify client certificates: set ssl.truststore.location",
             )?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier =
                 if client_auth == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
             let inner = verifier.build().map_err(|error| error.to_string())?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, trusted }))
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, truststore_certificates }))
         }
     };
-    let (chain, key) = settings.key()?.ok_or(
+    let (chain, key) = settings.load_certificates_and_key()?.ok_or(
         "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
          them)",
     )?;
@@ -304,22 +309,22 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
 }
 
 /// Builds a client's rustls config.
-pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
+pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
     let provider = settings.crypto_provider()?;
-    let (roots, trusted) = match settings.load_trusted_roots()? {
+    let (roots, trusted_certificates) = match settings.load_trusted_roots()? {
         Some(named) => named,
         None => (system_roots()?, Vec::new()),
     };
     let verifier = ServerVerifier {
         roots,
-        trusted,
+        trusted_certificates,
         verify_hostname: settings.verify_hostname,
         algorithms: provider.signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    match settings.key()? {
+    match settings.load_certificates_and_key()? {
         Some((chain, key)) => {
             Ok(builder.with_client_auth_cert(chain, key).map_err(|error| unusable_key_message(&error))?)
         }

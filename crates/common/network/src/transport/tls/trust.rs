@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) roots: RootCertStore,
-    pub(super) trusted: Vec<CertificateDer<'static>>,
+    pub(super) trusted_certificates: Vec<CertificateDer<'static>>,
     /// Whether the certificate must match the host name.
     pub(super) verify_hostname: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -33,7 +33,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(end_entity)?;
-        if !self.trusted.contains(end_entity) {
+        if !self.trusted_certificates.contains(end_entity) {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
         }
@@ -70,7 +70,7 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
-    pub(super) trusted: Vec<CertificateDer<'static>>,
+    pub(super) truststore_certificates: Vec<CertificateDer<'static>>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -92,7 +92,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trusted.contains(end_entity) {
+        if self.truststore_certificates.contains(end_entity) {
             return Ok(ClientCertVerified::assertion());
         }
         self.inner.verify_client_cert(end_entity, intermediates, now)

@@ -28,7 +28,7 @@ pub struct DeleteHorizon {
     pub timestamp: Timestamp,
     /// Whether to set the delete horizon even if the batch has no tombstones. Used for a transaction marker that is no
     /// longer needed, so that a later compaction can remove it.
-    pub force: bool,
+    pub set_without_tombstones: bool,
 }
 
 /// Decides which records of a batch to retain during compaction. The filter receives all records of the batch before it
@@ -72,7 +72,8 @@ impl BatchView<'_> {
         let retained = filter.retain_flags();
         let has_tombstone = tombstones.into_iter().any(|at: usize| retained.get(at) == Some(&true));
         let count = retained.iter().filter(|keep| **keep).count();
-        let needs_horizon = (has_tombstone || delete_horizon.force) && !self.header.has_delete_horizon();
+        let needs_horizon =
+            (has_tombstone || delete_horizon.set_without_tombstones) && !self.header.has_delete_horizon();
         if count == 0 {
             return Ok(FilterResult::Empty);
         }
@@ -91,7 +92,7 @@ impl BatchView<'_> {
         if let Some(positions) = positions {
             for position in positions.into_iter().zip(retained).filter_map(|(position, keep)| keep.then_some(position))
             {
-                let record = RecordIter::new(&self.header, &self.payload()[position..]).read();
+                let record = RecordIter::new(&self.header, &self.payload()[position..]).read_record();
                 rewrite.add(&record.expect("the record was already parsed once"));
             }
         } else {
@@ -117,7 +118,7 @@ impl BatchView<'_> {
         let mut records = RecordIter::new(&self.header, payload);
         let mut positions = Vec::new();
         loop {
-            let position = payload.len() - records.remaining();
+            let position = payload.len() - records.remaining_bytes();
             let Some(record) = records.next() else { return Ok(positions) };
             if visit(&record?).is_break() {
                 return Ok(positions);
@@ -128,7 +129,7 @@ impl BatchView<'_> {
 
     /// Appends the batch to `out` without any records, to preserve its producer's last sequence number.
     pub fn write_empty_batch(&self, out: &mut Vec<u8>) {
-        let attributes = self.header.attributes & !(attribute::CODEC | attribute::DELETE_HORIZON);
+        let attributes = self.header.attributes & !(attribute::CODEC_MASK | attribute::DELETE_HORIZON_FLAG);
         let header = BatchHeader {
             attributes,
             record_count: 0,
@@ -189,7 +190,7 @@ impl BatchRewriter {
             TimestampType::CreateTime => max.unwrap_or(Timestamp::NONE),
         };
         let header = BatchHeader {
-            attributes: header.attributes | if delete_horizon.is_some() { attribute::DELETE_HORIZON } else { 0 },
+            attributes: header.attributes | if delete_horizon.is_some() { attribute::DELETE_HORIZON_FLAG } else { 0 },
             base_timestamp: base.unwrap_or(Timestamp::NONE),
             max_timestamp,
             record_count,

@@ -9,7 +9,7 @@ use types::Uuid;
 const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 
 /// One step of a scenario: the current group and the assignment that Kafka computed.
-struct Step<'a> {
+struct ScenarioStep<'a> {
     location: String,
     kind: AssignorKind,
     /// Whether Kafka's result depends on the iteration order of a hash set. If so, the test compares only how many
@@ -20,7 +20,7 @@ struct Step<'a> {
     expected: GroupAssignment,
 }
 
-fn topic(text: &str) -> Uuid {
+fn parse_topic_id(text: &str) -> Uuid {
     if text.len() == 22 {
         text.parse().expect("the topic ID should parse")
     } else {
@@ -28,7 +28,7 @@ fn topic(text: &str) -> Uuid {
     }
 }
 
-fn partitions(text: &str) -> BTreeSet<i32> {
+fn parse_partitions(text: &str) -> BTreeSet<i32> {
     let ranges = text.split(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         first.parse::<i32>().expect("the partition should parse")..=last.parse().expect("the partition should parse")
@@ -36,8 +36,8 @@ fn partitions(text: &str) -> BTreeSet<i32> {
     ranges.flatten().collect()
 }
 
-fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
-    let mut scenarios: Vec<Vec<Step<'_>>> = Vec::new();
+fn parse_scenarios() -> Vec<Vec<ScenarioStep<'static>>> {
+    let mut scenarios: Vec<Vec<ScenarioStep<'_>>> = Vec::new();
     let mut lines = VECTORS.lines();
     while let Some(line) = lines.next() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -48,9 +48,9 @@ fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
                     format!("scenario {}, step {}", scenarios.len() - 1, scenarios.last().map_or(0, Vec::len));
                 let topics = lines.next().expect("a line of topics should follow").split(' ').map(|word| {
                     let (id, count) = word.split_once(':').expect("the entry should be topic:count");
-                    (topic(id), count.parse().expect("the partition count should parse"))
+                    (parse_topic_id(id), count.parse().expect("the partition count should parse"))
                 });
-                scenarios.last_mut().expect("a scenario should precede the step").push(Step {
+                scenarios.last_mut().expect("a scenario should precede the step").push(ScenarioStep {
                     location,
                     kind: AssignorKind::from_name(name).expect("the assignor should be known"),
                     is_order_dependent: !loose.is_empty(),
@@ -59,7 +59,7 @@ fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
                     expected: GroupAssignment::new(),
                 });
             }
-            _ => member(
+            _ => parse_member_line(
                 scenarios.last_mut().and_then(|steps| steps.last_mut()).expect("a step should precede the member"),
                 &words,
             ),
@@ -69,13 +69,13 @@ fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
 }
 
 /// Parses a member line of the form `id[<replaced] instance|- topic,.. = [topic:partitions ..]`.
-fn member(step: &mut Step<'static>, words: &[&'static str]) {
+fn parse_member_line(step: &mut ScenarioStep<'static>, words: &[&'static str]) {
     let &[id, instance, topics, "=", ref expected @ ..] = words else { panic!("{}: {words:?}", step.location) };
     let (id, replaced) = id.split_once('<').map_or((id, None), |(id, old)| (id, Some(old)));
     let topic_id = |text: &str| step.topics[text.parse::<usize>().expect("the topic index should parse")].0;
     let expected = expected.iter().map(|word| {
         let (at, list) = word.split_once(':').expect("the entry should be topic:partitions");
-        (topic_id(at), partitions(list))
+        (topic_id(at), parse_partitions(list))
     });
     step.expected.insert(id.to_owned(), expected.collect());
     let member = Member {
@@ -100,7 +100,7 @@ fn assignment_sizes(world: &TestGroup, assignment: &GroupAssignment) -> BTreeMap
 }
 
 /// Drops members without partitions, which an assignment may either list or omit.
-fn without_empty(assignment: &GroupAssignment) -> BTreeMap<&str, &TopicPartitions> {
+fn without_empty_members(assignment: &GroupAssignment) -> BTreeMap<&str, &TopicPartitions> {
     assignment.iter().filter(|(_, topics)| !topics.is_empty()).map(|(id, topics)| (id.as_str(), topics)).collect()
 }
 
@@ -127,7 +127,12 @@ fn assignments_match_kafka_assignors() {
                 );
                 loose += 1;
             } else {
-                assert_eq!(without_empty(&ours), without_empty(&step.expected), "{}: {world:?}", step.location);
+                assert_eq!(
+                    without_empty_members(&ours),
+                    without_empty_members(&step.expected),
+                    "{}: {world:?}",
+                    step.location
+                );
                 exact += 1;
             }
             before = step.expected;

@@ -102,7 +102,7 @@ impl ClassicGroup {
 
     /// Starts the members' session timers. If `rebalance` is `Some`, also starts a rebalance with that text as the
     /// reason.
-    pub(crate) fn start(&mut self, step: &mut StepContext<'_>, rebalance: Option<String>) {
+    pub(crate) fn start_sessions(&mut self, step: &mut StepContext<'_>, rebalance: Option<String>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
             self.renew_session(step, id);
@@ -113,7 +113,7 @@ impl ClassicGroup {
     }
 
     /// Tells members with a pending JoinGroup or SyncGroup to rejoin, because the group is becoming a consumer group.
-    pub(crate) fn dissolve(&mut self, effects: &mut Effects<crate::Groups>) {
+    pub(crate) fn tell_members_to_rejoin(&mut self, effects: &mut Effects<crate::Groups>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.awaiting_join.take() {
                 effects.reply(ticket, Ok(join_error(ErrorCode::RebalanceInProgress, id)));

@@ -1,7 +1,7 @@
 //! Handles JoinGroup for classic groups.
 
 use super::errors::{join_error, sync_error};
-use super::member::{Member, protocols};
+use super::member::{Member, copy_protocols};
 use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
 use super::{ClassicGroup, State, StepContext};
 use crate::group_id::GroupId;
@@ -26,7 +26,7 @@ const UUID_BYTES: usize = 36;
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
 /// A parsed JoinGroup request.
-pub(super) struct Join<'a> {
+pub(super) struct ParsedJoinRequest<'a> {
     pub(super) cx: RequestContext<'a>,
     pub(super) member_id: &'a str,
     pub(super) instance_id: Option<&'a str>,
@@ -37,7 +37,7 @@ pub(super) struct Join<'a> {
     reason: &'a str,
 }
 
-impl Join<'_> {
+impl ParsedJoinRequest<'_> {
     fn reply(&self, step: &mut StepContext<'_>, reply: Reply) {
         step.effects.reply(self.cx.request_id, Ok(reply));
     }
@@ -60,7 +60,7 @@ pub(crate) fn join(
         effects.reply(cx.request_id, Ok(join_error(ErrorCode::InvalidSessionTimeout, &request.member_id)));
         return;
     }
-    let id = groups.id(&request.group_id);
+    let id = groups.intern_group_id(&request.group_id);
     let tombstones = match groups.groups.get(&id) {
         Some(Group::Consumer(group, _)) if !group.is_empty() => {
             return consumer::classic::join(groups, &id, cx, request, effects);
@@ -99,7 +99,7 @@ pub(crate) fn join(
         let record = group.initial_record(&id);
         step.effects.append_applied(record);
     }
-    let join = Join {
+    let join = ParsedJoinRequest {
         cx,
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_deref(),
@@ -107,13 +107,13 @@ pub(crate) fn join(
         // Version 0 has no separate rebalance timeout.
         rebalance_timeout_ms: if cx.version == 0 { timeout_ms } else { request.rebalance_timeout_ms },
         protocol_type: &request.protocol_type,
-        protocols: protocols(&request.protocols),
+        protocols: copy_protocols(&request.protocols),
         reason: request.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("not provided"),
     };
     join_group(group, &mut step, join);
 }
 
-fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
+fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
     if !has_capacity_for(group, step, join.member_id) {
         let was_member = group.remove_member(join.member_id).is_some();
         join.reject(step, ErrorCode::GroupMaxSizeReached, "");
@@ -142,7 +142,7 @@ fn has_capacity_for(group: &ClassicGroup, step: &StepContext<'_>, member_id: &st
     }
 }
 
-fn join_new(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
+fn join_new(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
     let member_id = new_member_id(step.rng, join.instance_id.unwrap_or(join.cx.client_id));
     match join.instance_id {
         Some(instance) => match group.static_members.get(instance).cloned() {
@@ -173,7 +173,7 @@ fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     id
 }
 
-fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
+fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>) {
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
@@ -210,7 +210,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>, id: String) {
+fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: ParsedJoinRequest<'_>, id: String) {
     let deadline = step.deadline_after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
     let member = Member {
         instance_id: join.instance_id.map(str::to_owned),
@@ -240,7 +240,7 @@ fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &Join<'_>, id: &str) {
+fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &ParsedJoinRequest<'_>, id: &str) {
     if let Some(member) = group.members.get_mut(id) {
         group.supported.remove(member);
         member.protocols.clone_from(&join.protocols);
@@ -255,7 +255,13 @@ fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &Jo
 }
 
 /// Handles a static member that rejoins without a member ID: assigns a new ID and fences the previous one.
-fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>, old: &str, new: &str) {
+fn replace_static_member(
+    group: &mut ClassicGroup,
+    step: &mut StepContext<'_>,
+    join: ParsedJoinRequest<'_>,
+    old: &str,
+    new: &str,
+) {
     let was_leader = group.leader.clone().unwrap_or_default();
     group.replace_member_id(step, old, new);
     let until = step.deadline_after_ms(join.session_timeout_ms);
@@ -293,11 +299,11 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
 fn respond_to_replaced_member(
     group: &mut ClassicGroup,
     step: &mut StepContext<'_>,
-    join: &Join<'_>,
+    join: &ParsedJoinRequest<'_>,
     id: &str,
     was_leader: &str,
 ) {
-    let record = group.record(&step.id);
+    let record = group.metadata_record(&step.id);
     step.effects.append_applied(record);
     let mut response = group.join_response(id, Vec::new());
     if join.cx.version >= SKIP_ASSIGNMENT_MIN_VERSION {

@@ -19,13 +19,13 @@ pub(crate) fn leave(
     request: &LeaveGroupRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let id = groups.id(&request.group_id);
+    let id = groups.intern_group_id(&request.group_id);
     let single = [MemberIdentity { member_id: Cow::Borrowed(&*request.member_id), ..MemberIdentity::default() }];
     let leaving: &[MemberIdentity<'_>] = if cx.version < BATCH_LEAVE_MIN_VERSION { &single } else { &request.members };
     if matches!(groups.groups.get(&id), Some(Group::Consumer(..))) {
         let codes = consumer::classic::leave(groups, &id, cx, leaving, effects);
         let members = leaving.iter().zip(codes).map(|(member, code)| member_response(member, code)).collect();
-        return respond(cx, members, effects);
+        return send_leave_response(cx, members, effects);
     }
     let members: Vec<MemberResponse<'static>> = match groups.classic_context(&id, cx.now, effects) {
         Some((group, mut step)) if !group.is_empty() || !group.pending_joins.is_empty() => {
@@ -33,10 +33,10 @@ pub(crate) fn leave(
         }
         _ => leaving.iter().map(|member| member_response(member, ErrorCode::UnknownMemberId)).collect(),
     };
-    respond(cx, members, effects);
+    send_leave_response(cx, members, effects);
 }
 
-fn respond(cx: RequestContext<'_>, members: Vec<MemberResponse<'static>>, effects: &mut Effects<Groups>) {
+fn send_leave_response(cx: RequestContext<'_>, members: Vec<MemberResponse<'static>>, effects: &mut Effects<Groups>) {
     let mut response = LeaveGroupResponse::default();
     if cx.version < BATCH_LEAVE_MIN_VERSION {
         response.error_code = members.first().map_or(0, |member| member.error_code);

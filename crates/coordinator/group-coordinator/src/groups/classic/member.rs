@@ -61,7 +61,7 @@ impl Member {
         self.protocols.iter().find(|(name, _)| name == protocol).map_or(&[], |(_, metadata)| metadata)
     }
 
-    fn names(&self) -> BTreeSet<&str> {
+    fn protocol_names(&self) -> BTreeSet<&str> {
         self.protocols.iter().map(|(name, _)| name.as_str()).collect()
     }
 
@@ -83,7 +83,7 @@ pub(super) struct ProtocolSupportCounts(BTreeMap<Box<str>, usize>);
 
 impl ProtocolSupportCounts {
     pub(super) fn add(&mut self, member: &Member) {
-        for name in member.names() {
+        for name in member.protocol_names() {
             match self.0.get_mut(name) {
                 Some(count) => *count += 1,
                 None => drop(self.0.insert(name.into(), 1)),
@@ -92,7 +92,7 @@ impl ProtocolSupportCounts {
     }
 
     pub(super) fn remove(&mut self, member: &Member) {
-        for name in member.names() {
+        for name in member.protocol_names() {
             match self.0.get_mut(name) {
                 Some(count) if *count > 1 => *count -= 1,
                 _ => drop(self.0.remove(name)),
@@ -106,6 +106,6 @@ impl ProtocolSupportCounts {
 }
 
 /// Copies the protocols out of a JoinGroup request.
-pub(crate) fn protocols(requested: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn copy_protocols(requested: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
     requested.iter().map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec())).collect()
 }

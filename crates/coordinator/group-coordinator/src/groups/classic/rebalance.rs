@@ -4,7 +4,7 @@
 use super::errors::{join_error, sync_error};
 use super::{ClassicGroup, JoinWait, State, StepContext};
 use crate::groups::Reply;
-use crate::rebalance_history::Owners;
+use crate::rebalance_history::PartitionOwners;
 use types::ErrorCode;
 
 /// Minimum interval in ms between checks for rejoined members. The minimum prevents a busy loop when members specify a
@@ -117,9 +117,9 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
     if group.members.is_empty() {
         group.transition(State::Empty, step.now);
         group.leader = None;
-        let record = group.record(&step.id);
+        let record = group.metadata_record(&step.id);
         step.effects.append_applied(record);
-        step.history.assigned(&step.id, Owners::new());
+        step.history.record_assignment(&step.id, PartitionOwners::new());
         step.history.finish_rebalance(&step.id, step.now, group.generation, 0);
         return;
     }

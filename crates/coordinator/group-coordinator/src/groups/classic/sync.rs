@@ -25,7 +25,7 @@ pub(crate) fn sync(
     let Some((group, mut step)) = groups.classic_context(&request.group_id, cx.now, effects) else {
         return consumer::classic::sync(groups, cx, request, effects);
     };
-    if let Err(error) = check(group, request) {
+    if let Err(error) = validate_sync_request(group, request) {
         step.effects.reply(cx.request_id, Ok(sync_error(error.code)));
         return;
     }
@@ -52,7 +52,7 @@ pub(crate) fn sync(
     }
 }
 
-fn check(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), ApiError> {
+fn validate_sync_request(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), ApiError> {
     if group.is_empty() {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
@@ -77,7 +77,7 @@ fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, reques
     for (id, member) in &mut group.members {
         member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
     }
-    let record = group.record(&step.id);
+    let record = group.metadata_record(&step.id);
     if record.encoded_len() > RECORD_BYTES_MAX {
         return reject_assignment(group, step);
     }
@@ -91,7 +91,7 @@ fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, reques
             group.renew_session(step, id);
         }
     }
-    step.history.assigned(&step.id, group.owners());
+    step.history.record_assignment(&step.id, group.partition_owners());
     step.history.finish_rebalance(&step.id, step.now, group.generation, ids.len());
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the classic protocol's state transitions and the responses that clients receive.
 
 use super::State;
-use crate::testing::{Harness, TestJoin, code, join_request};
+use crate::testing::{Harness, TestJoin, join_request, to_error_code};
 use crate::{ClassicGroup, Group, Record, Settings};
 use coordinator_core::Now;
 use types::ErrorCode;
@@ -10,7 +10,7 @@ fn no_delay_settings() -> Settings {
     Settings { classic_initial_rebalance_delay_ms: 0, ..Settings::default() }
 }
 
-fn group(world: &Harness) -> &ClassicGroup {
+fn classic_group(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("expected a classic group, got {other:?}"),
@@ -18,7 +18,7 @@ fn group(world: &Harness) -> &ClassicGroup {
 }
 
 /// Creates a stable group of `count` members, led by the first. Returns their IDs and the generation.
-fn stable(world: &mut Harness, count: usize) -> (Vec<String>, i32) {
+fn create_stable_group(world: &mut Harness, count: usize) -> (Vec<String>, i32) {
     let (leader, ticket) = world.join_new(&join_request(""));
     let mut generation = world.join_response(ticket).generation_id;
     let mut ids = vec![leader.clone()];
@@ -34,7 +34,7 @@ fn stable(world: &mut Harness, count: usize) -> (Vec<String>, i32) {
         let syncs: Vec<u64> = ids.iter().rev().map(|id| world.sync(id, generation, &assignments)).collect();
         syncs.into_iter().for_each(|ticket| assert_eq!(world.sync_response(ticket).0, ErrorCode::None));
     }
-    assert_eq!(group(world).state(), State::Stable);
+    assert_eq!(classic_group(world).state(), State::Stable);
     (ids, generation)
 }
 
@@ -47,7 +47,7 @@ fn new_member_must_rejoin_with_assigned_member_id() {
     assert_eq!((joined.generation_id, &*joined.leader), (1, id.as_str()));
     assert_eq!(joined.members.len(), 1, "the leader should receive all members");
     assert_eq!(joined.protocol_name.as_deref(), Some("range"));
-    assert_eq!(group(&world).state(), State::CompletingRebalance);
+    assert_eq!(classic_group(&world).state(), State::CompletingRebalance);
 }
 
 #[test]
@@ -60,9 +60,9 @@ fn join_before_v4_succeeds_without_member_id_required_error() {
 #[test]
 fn unused_pending_member_id_expires() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 1);
+    let (ids, _) = create_stable_group(&mut world, 1);
     let first = world.join(&join_request(""));
-    assert_eq!(code(world.join_response(first).error_code), ErrorCode::MemberIdRequired);
+    assert_eq!(to_error_code(world.join_response(first).error_code), ErrorCode::MemberIdRequired);
     // The rebalance waits for the pending member, which has been given a member ID but has not rejoined with it.
     let rejoin = world.join(&join_request(&ids[0]));
     assert!(world.is_pending(rejoin));
@@ -100,7 +100,7 @@ fn initial_delay_is_capped_by_rebalance_timeout() {
 #[test]
 fn followers_receive_the_leaders_assignment() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 3);
+    let (ids, generation) = create_stable_group(&mut world, 3);
     assert_eq!(generation, 3);
     let again = world.sync(&ids[1], generation, &[]);
     assert_eq!(
@@ -118,12 +118,12 @@ fn followers_receive_the_leaders_assignment() {
 #[test]
 fn member_omitted_by_leader_gets_empty_assignment() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
     let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
     let follower = world.sync(&ids[1], generation, &[]);
     assert!(world.is_pending(follower));
-    let leader = group(&world).members().keys().next().cloned();
+    let leader = classic_group(&world).members().keys().next().cloned();
     assert!(leader.is_some());
     let led = world.sync(&ids[0], generation, &[(&ids[0], b"x"), ("nobody", b"y")]);
     assert_eq!(world.sync_response(led).1, b"x");
@@ -133,7 +133,7 @@ fn member_omitted_by_leader_gets_empty_assignment() {
 #[test]
 fn session_timeout_removes_member_and_triggers_rebalance() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None);
     assert_eq!(world.heartbeat(&ids[0], None, generation - 1), ErrorCode::IllegalGeneration);
     assert_eq!(world.heartbeat("stranger", None, generation), ErrorCode::UnknownMemberId);
@@ -150,7 +150,7 @@ fn session_timeout_removes_member_and_triggers_rebalance() {
 #[test]
 fn member_with_pending_join_request_does_not_time_out() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let waiting = world.join(&TestJoin { session_ms: 6_000, ..join_request(&ids[0]) });
     world.advance_ms(9_000);
     assert!(world.is_pending(waiting), "the other member's 10 s session should still be active");
@@ -162,7 +162,7 @@ fn member_with_pending_join_request_does_not_time_out() {
 #[test]
 fn member_is_removed_after_rebalance_timeout() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let leader = world.join(&TestJoin { rebalance_ms: 5_000, ..join_request(&ids[0]) });
     for _ in 0..20 {
         world.advance_ms(3_000);
@@ -175,7 +175,7 @@ fn member_is_removed_after_rebalance_timeout() {
 #[test]
 fn member_that_never_syncs_is_removed() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let short = |id: &str| TestJoin { rebalance_ms: 8_000, ..join_request(id) };
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&short(id))).collect();
     let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
@@ -193,7 +193,7 @@ fn member_that_never_syncs_is_removed() {
 #[test]
 fn stale_generation_is_rejected_in_sync_and_commit() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let stale = world.sync(&ids[0], generation - 1, &[]);
     assert_eq!(world.sync_response(stale).0, ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&ids[0], generation - 1, 0, 5), ErrorCode::IllegalGeneration);
@@ -230,11 +230,12 @@ fn fenced_instance_cannot_commit_offsets() {
 #[test]
 fn leader_failure_during_sync_triggers_rebalance() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
     let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
-    assert_eq!(group(&world).state(), State::CompletingRebalance);
-    let (leader, follower) = if group(&world).is_leader(&ids[0]) { (&ids[0], &ids[1]) } else { (&ids[1], &ids[0]) };
+    assert_eq!(classic_group(&world).state(), State::CompletingRebalance);
+    let (leader, follower) =
+        if classic_group(&world).is_leader(&ids[0]) { (&ids[0], &ids[1]) } else { (&ids[1], &ids[0]) };
     let waiting = world.sync(follower, generation, &[]);
     // Advance past the leader's session timeout of 10 s without the leader sending SyncGroup.
     for _ in 0..3 {
@@ -250,9 +251,9 @@ fn leader_failure_during_sync_triggers_rebalance() {
 #[test]
 fn offset_commit_is_allowed_while_preparing_rebalance_but_not_while_completing_it() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let first = world.join(&join_request(&ids[0]));
-    assert_eq!(group(&world).state(), State::PreparingRebalance);
+    assert_eq!(classic_group(&world).state(), State::PreparingRebalance);
     assert_eq!(
         world.commit_offset(&ids[1], generation, 0, 5),
         ErrorCode::None,
@@ -267,11 +268,11 @@ fn offset_commit_is_allowed_while_preparing_rebalance_but_not_while_completing_i
 #[test]
 fn group_rebalances_on_each_leave_until_it_is_empty() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     assert_eq!(world.leave(&[(&ids[0], None), ("stranger", None)]), [ErrorCode::None, ErrorCode::UnknownMemberId]);
     assert_eq!(world.heartbeat(&ids[1], None, generation), ErrorCode::RebalanceInProgress);
     assert_eq!(world.leave(&[(&ids[1], None)]), [ErrorCode::None]);
-    assert_eq!(group(&world).state(), State::Empty);
+    assert_eq!(classic_group(&world).state(), State::Empty);
     assert!(matches!(world.log.last(), Some(Record::Classic(_, Some(value))) if value.members.is_empty()));
     assert_eq!(
         world.commit_offset("", -1, 0, 1),
@@ -330,7 +331,7 @@ fn generated_member_id_fits_maximum_string_length() {
     let ticket = world.sync(&joined.member_id, joined.generation_id, &[(&joined.member_id, b"all")]);
     assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     world.reload();
-    assert_eq!(group(&world).members().len(), 1);
+    assert_eq!(classic_group(&world).members().len(), 1);
 }
 
 /// An oversized assignment must not be persisted, because a log that contains such a large record could not be loaded
@@ -339,14 +340,14 @@ fn generated_member_id_fits_maximum_string_length() {
 fn oversized_assignment_is_rejected() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let tickets: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
     tickets.into_iter().for_each(|ticket| assert_eq!(world.join_response(ticket).generation_id, generation + 1));
     let waits = world.sync(&ids[1], generation + 1, &[]);
     let ticket = world.sync(&ids[0], generation + 1, &[(&ids[1], large)]);
     assert_eq!(world.sync_response(ticket).0, ErrorCode::UnknownServerError);
     assert_eq!(world.sync_response(waits).0, ErrorCode::UnknownServerError);
-    assert_eq!(group(&world).state(), State::PreparingRebalance);
+    assert_eq!(classic_group(&world).state(), State::PreparingRebalance);
     let largest = world.log.iter().map(Record::encoded_len).max().expect("some");
     assert!(largest < 1 << 20, "{largest}");
     let tickets: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
@@ -386,7 +387,7 @@ fn static_member_session_restarts_after_long_sync_wait() {
     assert_eq!(world.leave(&[("", Some("a"))]), [ErrorCode::None]);
     assert_eq!(world.sync_response(waits).0, ErrorCode::RebalanceInProgress);
     world.advance_ms(10_000);
-    assert_eq!(group(&world).state(), State::Empty, "all members should be removed");
+    assert_eq!(classic_group(&world).state(), State::Empty, "all members should be removed");
 }
 
 /// Regression test: with a rebalance timeout of zero, the coordinator thread spun forever while it waited for a static
@@ -401,11 +402,11 @@ fn group_with_zero_rebalance_timeout_waits_for_static_member_session_to_expire()
     assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     let other = world.join(&joining("b"));
     assert_eq!(world.leave(&[("", Some("b"))]), [ErrorCode::None]);
-    assert_eq!(code(world.join_response(other).error_code), ErrorCode::UnknownMemberId);
+    assert_eq!(to_error_code(world.join_response(other).error_code), ErrorCode::UnknownMemberId);
     world.advance_ms(9_000);
-    assert_eq!(group(&world).members().len(), 1);
+    assert_eq!(classic_group(&world).members().len(), 1);
     world.advance_ms(1_000);
-    assert_eq!(group(&world).state(), State::Empty);
+    assert_eq!(classic_group(&world).state(), State::Empty);
 }
 
 /// Regression test: when the timer fired late, the join phase was completed before earlier session deadlines were
@@ -418,10 +419,10 @@ fn overdue_deadlines_are_processed_in_order() {
     let ticket = world.sync(&unresponsive, 1, &[(&unresponsive, b"all")]);
     assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     let (id, ticket) = world.join_new(&join_request(""));
-    let late = Now { mono: world.now.mono.plus_millis(70_000), wall: world.now.wall.plus_millis(70_000) };
+    let late = Now { monotonic: world.now.monotonic.plus_millis(70_000), wall: world.now.wall.plus_millis(70_000) };
     world.now = late;
     world.shard.tick(late);
-    world.commit();
+    world.commit_staged_batches();
     let joined = world.join_response(ticket);
     let members: Vec<&str> = joined.members.iter().map(|member| &*member.member_id).collect();
     assert_eq!((&*joined.leader, members), (id.as_str(), vec![id.as_str()]), "the timed-out member should be removed");
@@ -455,34 +456,34 @@ fn static_member_can_be_removed_by_instance_id() {
     let first = world.join(&TestJoin { instance: Some("i1"), ..join_request("") });
     drop(world.join_response(first));
     assert_eq!(world.leave(&[("", Some("i2")), ("", Some("i1"))]), [ErrorCode::UnknownMemberId, ErrorCode::None]);
-    assert_eq!(group(&world).state(), State::Empty);
+    assert_eq!(classic_group(&world).state(), State::Empty);
 }
 
 #[test]
 fn newer_join_replaces_pending_join() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let older = world.join(&join_request(&ids[0]));
     let newer = world.join(&join_request(&ids[0]));
-    assert_eq!(code(world.join_response(older).error_code), ErrorCode::RebalanceInProgress);
+    assert_eq!(to_error_code(world.join_response(older).error_code), ErrorCode::RebalanceInProgress);
     assert!(world.is_pending(newer));
 }
 
 #[test]
 fn incompatible_joins_are_rejected() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 1);
+    let (ids, _) = create_stable_group(&mut world, 1);
     let wrong_type = world.join(&TestJoin { protocol_type: "connect", ..join_request("") });
-    assert_eq!(code(world.join_response(wrong_type).error_code), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(to_error_code(world.join_response(wrong_type).error_code), ErrorCode::InconsistentGroupProtocol);
     let wrong_name = world.join(&TestJoin { protocols: vec![("sticky", b"")], ..join_request("") });
-    assert_eq!(code(world.join_response(wrong_name).error_code), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(to_error_code(world.join_response(wrong_name).error_code), ErrorCode::InconsistentGroupProtocol);
     let none = world.join(&TestJoin { group: "new", protocols: Vec::new(), ..join_request("") });
-    assert_eq!(code(world.join_response(none).error_code), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(to_error_code(world.join_response(none).error_code), ErrorCode::InconsistentGroupProtocol);
     let short = world.join(&TestJoin { session_ms: 5_999, ..join_request("") });
-    assert_eq!(code(world.join_response(short).error_code), ErrorCode::InvalidSessionTimeout);
+    assert_eq!(to_error_code(world.join_response(short).error_code), ErrorCode::InvalidSessionTimeout);
     let unknown_member = world.join(&join_request("stranger"));
-    assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
-    assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
+    assert_eq!(to_error_code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
+    assert_eq!(classic_group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
 }
 
 /// Regression test: each protocol of a joining member was searched for in every other member's protocol list. With many
@@ -522,17 +523,17 @@ fn most_preferred_protocol_is_selected() {
 #[test]
 fn full_group_rejects_new_members() {
     let mut world = Harness::new(Settings { classic_size_max: 2, ..no_delay_settings() });
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let third = world.join(&join_request(""));
-    assert_eq!(code(world.join_response(third).error_code), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(to_error_code(world.join_response(third).error_code), ErrorCode::GroupMaxSizeReached);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None, "the existing member should be unaffected");
 }
 
 #[test]
 fn rejoin_with_unchanged_protocols_triggers_rebalance_only_for_the_leader() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
-    let (leader, follower) = match group(&world).is_leader(&ids[0]) {
+    let (ids, generation) = create_stable_group(&mut world, 2);
+    let (leader, follower) = match classic_group(&world).is_leader(&ids[0]) {
         true => (&ids[0], &ids[1]),
         false => (&ids[1], &ids[0]),
     };
@@ -541,16 +542,16 @@ fn rejoin_with_unchanged_protocols_triggers_rebalance_only_for_the_leader() {
     assert_eq!((again.generation_id, again.members.len()), (generation, 0));
     let leads = world.join(&join_request(leader));
     assert!(world.is_pending(leads));
-    assert_eq!(group(&world).state(), State::PreparingRebalance);
+    assert_eq!(classic_group(&world).state(), State::PreparingRebalance);
 }
 
 #[test]
 fn pending_sync_fails_when_new_rebalance_starts() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
     let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
-    let follower = if group(&world).is_leader(&ids[0]) { &ids[1] } else { &ids[0] };
+    let follower = if classic_group(&world).is_leader(&ids[0]) { &ids[1] } else { &ids[0] };
     let waiting = world.sync(follower, generation, &[]);
     world.join_new(&join_request(""));
     assert_eq!(world.sync_response(waiting).0, ErrorCode::RebalanceInProgress);
@@ -559,7 +560,7 @@ fn pending_sync_fails_when_new_rebalance_starts() {
 #[test]
 fn group_survives_coordinator_failover() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 3);
+    let (ids, generation) = create_stable_group(&mut world, 3);
     assert_eq!(world.commit_offset(&ids[1], generation, 4, 44), ErrorCode::None);
     world.reload();
     for id in &ids {
@@ -579,7 +580,7 @@ fn group_survives_coordinator_failover() {
 #[test]
 fn rebalance_history_records_joins_and_leaves() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, _) = stable(&mut world, 2);
+    let (ids, _) = create_stable_group(&mut world, 2);
     world.leave(&[(&ids[0], None)]);
     let events: Vec<String> = world
         .shard
@@ -596,7 +597,7 @@ fn rebalance_history_records_joins_and_leaves() {
 }
 
 /// Encodes a consumer assignment of the given partitions of topic `t`.
-fn partitions_of_t(partitions: &[u8]) -> Vec<u8> {
+fn encode_assignment(partitions: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, partitions.len() as u8];
     partitions.iter().for_each(|partition| bytes.extend([0, 0, 0, *partition]));
     bytes.extend([0xff; 4]);
@@ -606,11 +607,11 @@ fn partitions_of_t(partitions: &[u8]) -> Vec<u8> {
 #[test]
 fn rebalance_history_records_partition_moves() {
     let mut world = Harness::new(no_delay_settings());
-    let (ids, generation) = stable(&mut world, 2);
+    let (ids, generation) = create_stable_group(&mut world, 2);
     let again = |world: &mut Harness, members: &[&String], shares: &[&[u8]]| {
         let joins: Vec<u64> = members.iter().map(|id| world.join(&join_request(id))).collect();
         let generation = joins.into_iter().map(|join| world.join_response(join).generation_id).max().expect("members");
-        let bytes: Vec<Vec<u8>> = shares.iter().map(|share| partitions_of_t(share)).collect();
+        let bytes: Vec<Vec<u8>> = shares.iter().map(|share| encode_assignment(share)).collect();
         let shares: Vec<(&str, &[u8])> =
             members.iter().zip(&bytes).map(|(id, bytes)| (id.as_str(), bytes.as_slice())).collect();
         let synced = world.sync(members[0], generation, &shares);
@@ -626,7 +627,7 @@ fn rebalance_history_records_partition_moves() {
     let summaries: Vec<(i32, Option<&str>, Option<&str>)> =
         moves.iter().map(|one| (one.partition, one.from.as_deref(), one.to.as_deref())).collect();
     assert_eq!(summaries, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
-    let json = String::from_utf8(history.json("g")).expect("the JSON should be valid UTF-8");
+    let json = String::from_utf8(history.rebalances_json("g")).expect("the JSON should be valid UTF-8");
     assert!(json.starts_with('[') && json.contains(r#""partition":2"#) && json.contains("left: "), "{json}");
 }
 
@@ -637,7 +638,7 @@ fn rebalance_history_records_static_member_rejoin() {
     let join = world.join(&one);
     let joined = world.join_response(join);
     let (old, generation) = (joined.member_id.to_string(), joined.generation_id);
-    let synced = world.sync(&old, generation, &[(&old, &partitions_of_t(&[0]))]);
+    let synced = world.sync(&old, generation, &[(&old, &encode_assignment(&[0]))]);
     assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     let join = world.join(&one);
     let new = world.join_response(join).member_id.to_string();

@@ -14,7 +14,7 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
         group.renew_session(step, id);
     }
     if !ids.is_empty() {
-        step.history.assigned(&step.id, group.owners());
+        step.history.record_assignment(&step.id, group.partition_owners());
     }
     if ids.len() > step.settings.classic_size_max {
         let reason =
@@ -25,11 +25,11 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
-    let now = step.now.mono;
+    let now = step.now.monotonic;
     // If the timer fires late, several deadlines may be due. Process them in chronological order. Otherwise, starting
     // the new generation would renew a session that expired before the join phase ended.
     while let Some((at, wait)) = group.join_deadline.filter(|(at, _)| *at <= now) {
-        expire(group, step, at);
+        expire_members(group, step, at);
         if group.join_deadline != Some((at, wait)) {
             continue;
         }
@@ -41,14 +41,14 @@ pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
             JoinWait::Rebalance => end_wait(group, step),
         }
     }
-    expire(group, step, now);
+    expire_members(group, step, now);
     if let Some(at) = group.next_deadline() {
         step.schedule_timer(at);
     }
 }
 
 /// Removes members whose sync, join or session deadline is at or before `at`.
-fn expire(group: &mut ClassicGroup, step: &mut StepContext<'_>, at: Monotonic) {
+fn expire_members(group: &mut ClassicGroup, step: &mut StepContext<'_>, at: Monotonic) {
     if group.sync_deadline.is_some_and(|until| until <= at) {
         group.sync_deadline = None;
         expire_syncs(group, step);

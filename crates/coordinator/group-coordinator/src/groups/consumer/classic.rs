@@ -73,7 +73,7 @@ fn validate_join<'a>(
     }
     let instance = request.group_instance_id.as_deref();
     validate::check_group_size(group, settings.consumer.size_max, member_id, instance)?;
-    let protocols = classic::protocols(&request.protocols);
+    let protocols = classic::copy_protocols(&request.protocols);
     // Limit the metadata to a fraction of the maximum record size, because the member's record stores the metadata
     // twice: as received, and as parsed topic names.
     if protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>() > RECORD_BYTES_MAX / 4 {
@@ -122,10 +122,10 @@ fn try_join(
     let updated = updated_member(known.as_ref(), cx, request, &joining);
     let is_same = known.as_ref() == Some(&updated);
     let has_changed = update_subscription(group, sessions, &mut step, member_id, (!is_same).then_some(updated));
-    let owned = owned(&joining.subscription, step.image);
+    let owned = owned_partitions(&joining.subscription, step.image);
     let is_stale = joining.is_downgrade && group.target_epoch() < group.epoch();
     if !joining.is_downgrade {
-        target::update(group, &mut step)?;
+        target::update_target_assignment(group, &mut step)?;
     }
     if !is_stale {
         reconcile(group, sessions, &mut step, member_id, has_changed, Some(&owned))?;
@@ -188,7 +188,7 @@ fn updated_member(
     }
 }
 
-fn owned(subscription: &ConsumerProtocolSubscription<'_>, image: &MetadataImage) -> TopicPartitions {
+fn owned_partitions(subscription: &ConsumerProtocolSubscription<'_>, image: &MetadataImage) -> TopicPartitions {
     let mut owned = TopicPartitions::new();
     for topic in &subscription.owned_partitions {
         if let Some(found) = image.topics().by_name(&topic.topic) {
@@ -199,7 +199,7 @@ fn owned(subscription: &ConsumerProtocolSubscription<'_>, image: &MetadataImage)
 }
 
 /// Returns the classic member that sent a request, after checking its identity and generation.
-fn member<'a>(
+fn validate_classic_member<'a>(
     group: &'a ConsumerGroup,
     id: &str,
     member_id: &str,
@@ -245,8 +245,13 @@ fn try_sync(
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
-    let member =
-        member(group, &request.group_id, member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+    let member = validate_classic_member(
+        group,
+        &request.group_id,
+        member_id,
+        request.group_instance_id.as_deref(),
+        request.generation_id,
+    )?;
     let first = member.classic.as_ref().and_then(|classic| classic.supported_protocols.first());
     let differs =
         |requested: Option<&str>, known: Option<&str>| requested.is_some_and(|requested| Some(requested) != known);
@@ -295,8 +300,13 @@ pub(crate) fn heartbeat(
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
-    let member =
-        member(group, &request.group_id, member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+    let member = validate_classic_member(
+        group,
+        &request.group_id,
+        member_id,
+        request.group_instance_id.as_deref(),
+        request.generation_id,
+    )?;
     sessions.renew_session(&mut step, member_id, session_timeout_ms(member));
     let must_join = member.epoch < group.target_epoch()
         || member.state == MemberState::UnrevokedPartitions
@@ -310,7 +320,7 @@ pub(crate) fn heartbeat(
 
 /// Returns whether another member still owns part of this member's target.
 fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
-    group.target(id).into_iter().flatten().any(|(topic, partitions)| {
+    group.target_assignment(id).into_iter().flatten().any(|(topic, partitions)| {
         let has = |partition: &i32| member.assigned.get(topic).is_some_and(|indexes| indexes.contains_key(partition));
         partitions.iter().any(|partition| !has(partition) && group.owner_epoch(*topic, *partition) != -1)
     })
@@ -344,7 +354,7 @@ pub(crate) fn leave(
         ErrorCode::None
     });
     let codes = codes.collect();
-    leave::remove(groups, id, cx.now, &removed, format!("left: {}", responses.join(", ")), effects);
+    leave::remove_members(groups, id, cx.now, &removed, format!("left: {}", responses.join(", ")), effects);
     codes
 }
 

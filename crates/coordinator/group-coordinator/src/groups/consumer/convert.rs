@@ -59,7 +59,7 @@ pub(super) fn build_upgraded_group(
     let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
     upgraded.set_epoch(group.generation(), hash);
     upgraded.set_target_epoch(group.generation(), 0);
-    if upgraded.creation(id).iter().any(|record| record.encoded_len() > RECORD_BYTES_MAX) {
+    if upgraded.creation_records(id).iter().any(|record| record.encoded_len() > RECORD_BYTES_MAX) {
         return reject("a member's metadata is too large to fit in a record");
     }
     Ok(upgraded)
@@ -179,7 +179,7 @@ pub(super) fn build_downgraded_group(
         ApiError::new(ErrorCode::GroupIdNotFound, format!("Cannot downgrade the classic group {id}: {reason}."))
     };
     let classic = ClassicGroup::from_consumer_group(group, leaving, image, now).map_err(|error| reject(&error))?;
-    if classic.record(id).encoded_len() > RECORD_BYTES_MAX {
+    if classic.metadata_record(id).encoded_len() > RECORD_BYTES_MAX {
         return Err(reject(&"the members' metadata is too large to fit in a record"));
     }
     Ok(classic)
@@ -187,18 +187,18 @@ pub(super) fn build_downgraded_group(
 
 impl ConsumerGroup {
     /// Returns the records that create the group, in Kafka's order.
-    pub(super) fn creation(&self, id: &str) -> Vec<Record> {
+    pub(super) fn creation_records(&self, id: &str) -> Vec<Record> {
         let mut all: Vec<Record> =
-            self.members().iter().map(|(member_id, member)| records::member(id, member_id, member)).collect();
-        all.push(records::epoch(id, self.epoch(), self.metadata_hash));
+            self.members().iter().map(|(member_id, member)| records::member_record(id, member_id, member)).collect();
+        all.push(records::epoch_record(id, self.epoch(), self.metadata_hash));
         let nothing = TopicPartitions::new();
-        all.extend(
-            self.members()
-                .keys()
-                .map(|member_id| records::target(id, member_id, self.target(member_id).unwrap_or(&nothing))),
-        );
+        all.extend(self.members().keys().map(|member_id| {
+            records::target_record(id, member_id, self.target_assignment(member_id).unwrap_or(&nothing))
+        }));
         all.push(records::target_epoch(id, self.target_epoch(), self.target_timestamp));
-        all.extend(self.members().iter().map(|(member_id, member)| records::current(id, member_id, member)));
+        all.extend(
+            self.members().iter().map(|(member_id, member)| records::current_assignment_record(id, member_id, member)),
+        );
         all
     }
 }

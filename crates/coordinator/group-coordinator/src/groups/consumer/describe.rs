@@ -4,7 +4,7 @@ use super::{ConsumerGroup, Member, OwnedPartitions, target};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Uuid};
 
 /// Values of the `member_type` field in a ConsumerGroupDescribe response.
-const CLASSIC: i8 = 0;
-const CONSUMER: i8 = 1;
+const MEMBER_TYPE_CLASSIC: i8 = 0;
+const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 impl Groups {
     /// Handles this shard's part of a ConsumerGroupDescribe request. `with_history` adds each group's recent rebalances
@@ -31,10 +31,11 @@ impl Groups {
         let described = ids.map(|id| {
             let reason = match self.groups.get(*id) {
                 Some(Group::Consumer(group, _)) => {
-                    let mut described = group.described(id, &self.image);
+                    let mut described = group.to_described_group(id, &self.image);
                     described.assignor_name = owned_cow(target::assignor_name(group, &self.settings.consumer));
                     if with_history {
-                        described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
+                        described.unknown_tags =
+                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
                     }
                     return described;
                 }
@@ -60,7 +61,7 @@ fn owned_cow(text: &str) -> Cow<'static, str> {
 }
 
 impl ConsumerGroup {
-    fn described(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
+    fn to_described_group(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let target = self.target_assignments.get(id).into_iter().flatten();
             let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect())).collect();
@@ -100,15 +101,15 @@ fn describe_member(
         client_host: owned_cow(&member.client_host),
         subscribed_topic_names: member.topics.iter().map(|name| owned_cow(name)).collect(),
         subscribed_topic_regex: maybe(&member.topic_regex),
-        assignment: assignment(has, image),
-        target_assignment: assignment(target, image),
-        member_type: if member.classic.is_some() { CLASSIC } else { CONSUMER },
+        assignment: to_response_assignment(has, image),
+        target_assignment: to_response_assignment(target, image),
+        member_type: if member.classic.is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
         ..m::Member::default()
     }
 }
 
 /// Converts partitions to the response format. Deleted topics have no name and are omitted.
-fn assignment(topics: BTreeMap<Uuid, Vec<i32>>, image: &MetadataImage) -> m::Assignment<'static> {
+fn to_response_assignment(topics: BTreeMap<Uuid, Vec<i32>>, image: &MetadataImage) -> m::Assignment<'static> {
     let topics = topics.into_iter().filter_map(|(topic_id, partitions)| {
         let topic_name = owned_cow(image.topics().by_id(topic_id)?.name());
         Some(m::TopicPartitions { topic_id, topic_name, partitions, ..m::TopicPartitions::default() })

@@ -24,7 +24,7 @@ struct Session {
 
 /// A consumer group's state that is not persisted in records.
 #[derive(Debug, Default)]
-pub struct Sessions {
+pub struct ConsumerRuntimeState {
     members: BTreeMap<String, Session>,
     /// Whether the group's metadata hash (KIP-1101) is up to date, meaning that no subscribed topic has changed since
     /// the hash was computed.
@@ -46,7 +46,7 @@ impl fmt::Debug for TopicAuthorizer {
     }
 }
 
-impl Sessions {
+impl ConsumerRuntimeState {
     pub(crate) fn set_topic_filter(&mut self, filter: TopicAuthorizer) {
         self.topic_filter = Some(filter);
     }
@@ -139,7 +139,7 @@ impl Sessions {
 }
 
 /// Restarts member timers after the group is loaded.
-pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>) {
+pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut StepContext<'_>) {
     let timeout_ms = step.session_timeout_ms();
     for (id, member) in group.members() {
         sessions.renew_session(step, id, timeout_ms);
@@ -148,7 +148,7 @@ pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &m
         }
     }
     if !group.is_empty() {
-        step.rebalance_history.assigned(&step.id, group.owned(step.image));
+        step.rebalance_history.record_assignment(&step.id, group.partition_owners(step.image));
     }
 }
 
@@ -158,15 +158,15 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     if std::mem::take(&mut sessions.needs_regex_resolution) {
         regex::resolve_all(group, sessions, &mut step);
     }
-    let (timed_out, late) = sessions.expired_members(group, now.mono);
+    let (timed_out, late) = sessions.expired_members(group, now.monotonic);
     let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     let reason = format!("removed members whose sessions timed out: {}", names(&timed_out));
-    leave::remove(groups, id, now, &timed_out, reason, effects);
+    leave::remove_members(groups, id, now, &timed_out, reason, effects);
     let reason = format!("removed members that exceeded the rebalance timeout: {}", names(&late));
-    leave::remove(groups, id, now, &late, reason, effects);
+    leave::remove_members(groups, id, now, &late, reason, effects);
     if let Some((_, sessions, mut step)) = groups.consumer_context(id, now, effects) {
         for session in sessions.members.values_mut() {
-            session.revocation_deadline = session.revocation_deadline.filter(|(at, _)| *at > now.mono);
+            session.revocation_deadline = session.revocation_deadline.filter(|(at, _)| *at > now.monotonic);
         }
         if let Some(at) = sessions.next_deadline() {
             step.set_timer(at);

@@ -4,8 +4,8 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat};
 use super::{
-    ConsumerGroup, LEAVE, Member, MemberState, STATIC_LEAVE_EPOCH, Sessions, StepContext, convert, leave, records,
-    regex, target,
+    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, STATIC_LEAVE_EPOCH, StepContext, convert,
+    leave, records, regex, target,
 };
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
@@ -28,8 +28,10 @@ pub(crate) fn heartbeat(
     effects: &mut Effects<Groups>,
 ) {
     let result =
-        validate::check(request, cx.version, &groups.settings.consumer).and_then(|()| match request.member_epoch {
-            LEAVE | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
+        validate::validate_request_fields(request, cx.version, &groups.settings.consumer).and_then(|()| match request
+            .member_epoch
+        {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
             _ => handle_heartbeat(groups, cx, request, effects),
         });
     effects.reply(cx.request_id, result.map(Reply::ConsumerHeartbeat));
@@ -81,7 +83,7 @@ fn handle_heartbeat(
         PreviousGroup::EmptyClassic | PreviousGroup::Absent => &empty_group,
     };
     let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
-    create_group(groups, &groups.id(id), cx.now, before, effects);
+    create_group(groups, &groups.intern_group_id(id), cx.now, before, effects);
     let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) else {
         return Err(ApiError::new(
             ErrorCode::UnknownServerError,
@@ -96,14 +98,14 @@ fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGro
     let (group, creation) = match before {
         PreviousGroup::Absent | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
         PreviousGroup::Classic(upgraded) => {
-            let creation = upgraded.creation(id);
+            let creation = upgraded.creation_records(id);
             (*upgraded, creation)
         }
     };
     if let Some(Group::Classic(mut classic)) =
-        groups.groups.insert(GroupId::clone(id), Group::Consumer(group, Sessions::default()))
+        groups.groups.insert(GroupId::clone(id), Group::Consumer(group, ConsumerRuntimeState::default()))
     {
-        classic.dissolve(effects);
+        classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(id));
     }
     if creation.is_empty() {
@@ -123,7 +125,7 @@ fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGro
 /// Applies a validated heartbeat.
 fn apply_heartbeat(
     group: &mut ConsumerGroup,
-    sessions: &mut Sessions,
+    sessions: &mut ConsumerRuntimeState,
     step: &mut StepContext<'_>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
@@ -135,8 +137,8 @@ fn apply_heartbeat(
     }
     let updated = updated_member(group.members.get(id), cx, request);
     let has_subscription_changed = update_subscription(group, sessions, step, id, updated);
-    target::update(group, step)?;
-    let owned = validate::owned(request);
+    target::update_target_assignment(group, step)?;
+    let owned = validate::reported_owned_partitions(request);
     let has_other_partitions = reconcile(group, sessions, step, id, has_subscription_changed, owned.as_ref())?;
     sessions.renew_session(step, id, step.session_timeout_ms());
     step.finish_rebalance_if_stable(group);
@@ -166,7 +168,7 @@ fn assignment_of(member: &Member) -> Assignment {
 /// Replaces a static member's ID. The member keeps its assignment.
 pub(super) fn replace_static_member(
     group: &mut ConsumerGroup,
-    sessions: &mut Sessions,
+    sessions: &mut ConsumerRuntimeState,
     step: &mut StepContext<'_>,
     old: &str,
     new: &str,
@@ -182,11 +184,11 @@ pub(super) fn replace_static_member(
         records::current_assignment_tombstone(&group_id, old),
         records::target_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
-        records::member(&group_id, new, &member),
-        records::target(&group_id, new, &had),
-        records::current(&group_id, new, &member),
+        records::member_record(&group_id, new, &member),
+        records::target_record(&group_id, new, &had),
+        records::current_assignment_record(&group_id, new, &member),
     ];
-    records.into_iter().for_each(|record| step.record(group, record));
+    records.into_iter().for_each(|record| step.apply_and_append(group, record));
     sessions.remove_member(old);
 }
 
@@ -251,7 +253,7 @@ fn updated_member(
 /// subscriptions or assignor changed. Returns whether the member's subscription changed.
 pub(super) fn update_subscription(
     group: &mut ConsumerGroup,
-    sessions: &mut Sessions,
+    sessions: &mut ConsumerRuntimeState,
     step: &mut StepContext<'_>,
     id: &str,
     updated: Option<Member>,
@@ -263,8 +265,8 @@ pub(super) fn update_subscription(
         let old = known.clone().unwrap_or_default();
         let assignor = target::assignor_name(group, &step.config.settings.consumer).to_owned();
         record_member_event(step, id, known.as_ref(), &updated);
-        let record = records::member(&step.id, id, &updated);
-        step.record(group, record);
+        let record = records::member_record(&step.id, id, &updated);
+        step.apply_and_append(group, record);
         let follows = regex::update_regex(group, step, old.regex(), updated.regex());
         is_new_regex = follows == regex::RegexUpdate::Unresolved;
         let has_other_names = old.topics != updated.topics;
@@ -306,7 +308,7 @@ fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Memb
 /// See [`Reconciliation::step`].
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,
-    sessions: &mut Sessions,
+    sessions: &mut ConsumerRuntimeState,
     step: &mut StepContext<'_>,
     id: &str,
     has_subscription_changed: bool,
@@ -331,8 +333,8 @@ pub(super) fn reconcile(
         return Ok(false);
     }
     let has_other_partitions = next.assigned != member.assigned;
-    let record = records::current(&step.id, id, &next);
-    step.record(group, record);
+    let record = records::current_assignment_record(&step.id, id, &next);
+    step.apply_and_append(group, record);
     if next.classic.is_none() {
         let must_revoke = next.state == MemberState::UnrevokedPartitions;
         sessions.set_revoke_deadline(step, id, must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)));

@@ -2,7 +2,9 @@
 use crate::membership::unknown_member;
 
 use super::validate::check_static_member;
-use super::{ConsumerGroup, Member, OwnedPartitions, STATIC_LEAVE_EPOCH, Sessions, StepContext, convert, records};
+use super::{
+    ConsumerGroup, ConsumerRuntimeState, Member, OwnedPartitions, STATIC_LEAVE_EPOCH, StepContext, convert, records,
+};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, RequestContext};
 use coordinator_core::{Effects, Now};
@@ -20,7 +22,7 @@ pub(super) fn handle_leave_heartbeat(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
-    let id = groups.id(&request.group_id);
+    let id = groups.intern_group_id(&request.group_id);
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
     let group = match groups.groups.get(&id) {
         Some(Group::Consumer(group, _)) => group,
@@ -41,7 +43,7 @@ pub(super) fn handle_leave_heartbeat(
         }
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove(groups, &id, cx.now, &leaving, format!("left: {member_id}"), effects);
+        remove_members(groups, &id, cx.now, &leaving, format!("left: {member_id}"), effects);
     }
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
@@ -71,13 +73,13 @@ fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: 
     step.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its partitions stay assigned to it"
     ));
-    let record = records::current(&step.id, id, &absent_member);
-    step.record(group, record);
+    let record = records::current_assignment_record(&step.id, id, &absent_member);
+    step.apply_and_append(group, record);
 }
 
 /// Removes members, releases their partitions and bumps the group epoch. If only classic-protocol members remain, the
 /// group is downgraded.
-pub(super) fn remove(
+pub(super) fn remove_members(
     groups: &mut Groups,
     id: &GroupId,
     now: Now,
@@ -97,11 +99,11 @@ pub(super) fn remove(
             Ok(()) => return,
             // The downgrade failed because a member's subscription cannot be parsed. The group stays a consumer group,
             // and the departing members are still removed.
-            Err(error) => groups.history.event(id, now, error.to_string()),
+            Err(error) => groups.history.record_event(id, now, error.to_string()),
         }
     }
     let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
-    fence(group, sessions, &mut step, leaving);
+    fence_members(group, sessions, &mut step, leaving);
     step.finish_rebalance_if_stable(group);
 }
 
@@ -121,15 +123,20 @@ pub(super) fn downgrade(
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else { return Ok(()) };
     let classic = convert::build_downgraded_group(id, group, leaving, &groups.image, now)?;
     group.tombstones(id).into_iter().for_each(|record| effects.append_applied(record));
-    effects.append_applied(classic.record(id));
+    effects.append_applied(classic.metadata_record(id));
     groups.groups.insert(GroupId::clone(id), Group::Classic(classic));
     if let Some((group, mut step)) = groups.classic_context(id, now, effects) {
-        group.start(&mut step, rebalance);
+        group.start_sessions(&mut step, rebalance);
     }
     Ok(())
 }
 
-fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>, leaving: &BTreeSet<String>) {
+fn fence_members(
+    group: &mut ConsumerGroup,
+    sessions: &mut ConsumerRuntimeState,
+    step: &mut StepContext<'_>,
+    leaving: &BTreeSet<String>,
+) {
     let mut regexes = BTreeSet::new();
     for id in leaving {
         let Some(member) = group.members.get(id) else { continue };
@@ -140,14 +147,14 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepCont
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.record(group, record);
+            step.apply_and_append(group, record);
         }
         sessions.remove_member(id);
     }
     for regex in regexes {
-        if group.regex_subscribers(&regex) == 0 {
+        if group.regex_subscriber_count(&regex) == 0 {
             let record = records::regex_tombstone(&step.id, &regex);
-            step.record(group, record);
+            step.apply_and_append(group, record);
         }
     }
     let hash = step.metadata_hash(group);
@@ -156,6 +163,6 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepCont
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // `group.consumer.assignment.interval.ms`.
         let record = records::target_epoch(&step.id, group.epoch, 0);
-        step.record(group, record);
+        step.apply_and_append(group, record);
     }
 }

@@ -142,7 +142,7 @@ impl Member {
         self.classic.clone_from(&value.classic_member_metadata);
     }
 
-    pub(super) fn metadata(&self) -> ConsumerGroupMemberMetadataValue<'static> {
+    pub(super) fn to_metadata_value(&self) -> ConsumerGroupMemberMetadataValue<'static> {
         let owned_text = |text: &Option<String>| text.clone().map(Cow::Owned);
         ConsumerGroupMemberMetadataValue {
             instance_id: owned_text(&self.instance_id),
@@ -162,17 +162,18 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        self.assigned = owned(&value.assigned_partitions, value.member_epoch);
-        self.pending_revocation = owned(&value.partitions_pending_revocation, value.member_epoch);
+        self.assigned = owned_partitions_from_record(&value.assigned_partitions, value.member_epoch);
+        self.pending_revocation =
+            owned_partitions_from_record(&value.partitions_pending_revocation, value.member_epoch);
     }
 
-    pub(super) fn current(&self) -> current::ConsumerGroupCurrentMemberAssignmentValue {
+    pub(super) fn to_current_assignment_value(&self) -> current::ConsumerGroupCurrentMemberAssignmentValue {
         current::ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: self.state.code(),
-            assigned_partitions: listed(&self.assigned),
-            partitions_pending_revocation: listed(&self.pending_revocation),
+            assigned_partitions: owned_partitions_to_record(&self.assigned),
+            partitions_pending_revocation: owned_partitions_to_record(&self.pending_revocation),
             ..current::ConsumerGroupCurrentMemberAssignmentValue::default()
         }
     }
@@ -181,7 +182,7 @@ impl Member {
 /// Converts the partitions in a current assignment record to `OwnedPartitions`. Records written by Kafka before 4.4
 /// have no per-partition assignment epoch. For those records, the member epoch is used instead, or 0 if the member is a
 /// static member that has left temporarily.
-fn owned(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
+fn owned_partitions_from_record(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
     let topics = listed.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().filter(|epochs| epochs.len() == topic.partitions.len());
         let partitions = topic.partitions.iter().enumerate();
@@ -191,7 +192,7 @@ fn owned(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
     topics.collect()
 }
 
-fn listed(owned: &OwnedPartitions) -> Vec<current::TopicPartitions> {
+fn owned_partitions_to_record(owned: &OwnedPartitions) -> Vec<current::TopicPartitions> {
     let topics = owned.iter().map(|(topic, partitions)| current::TopicPartitions {
         topic_id: *topic,
         partitions: partitions.keys().copied().collect(),

@@ -1,6 +1,6 @@
 //! The records of a consumer group.
 
-use super::{ConsumerGroup, Member, ResolvedRegex, Sessions};
+use super::{ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::groups::step::ReplayableGroup;
@@ -19,8 +19,8 @@ keys! {
 }
 
 /// Returns the record for a member's metadata and subscription.
-pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
-    Record::ConsumerMember(member_key(group, id), Some(member.metadata()))
+pub(super) fn member_record(group: &str, id: &str, member: &Member) -> Record {
+    Record::ConsumerMember(member_key(group, id), Some(member.to_metadata_value()))
 }
 
 pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
@@ -28,7 +28,7 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 }
 
 /// Returns the record for the group epoch.
-pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
+pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     let value =
         m::consumer_group_metadata_value::ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
     Record::Consumer(epoch_key(group), Some(value))
@@ -57,7 +57,7 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for a member's target assignment.
-pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
+pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions) -> Record {
     use m::consumer_group_target_assignment_member_value::{ConsumerGroupTargetAssignmentMemberValue, TopicPartition};
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
         topic_id: *topic,
@@ -73,8 +73,8 @@ pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
 }
 
 /// Returns the record for a member's current assignment.
-pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
-    Record::ConsumerCurrent(current_key(group, id), Some(member.current()))
+pub(super) fn current_assignment_record(group: &str, id: &str, member: &Member) -> Record {
+    Record::ConsumerCurrent(current_key(group, id), Some(member.to_current_assignment_value()))
 }
 
 pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -82,7 +82,7 @@ pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record 
 }
 
 /// Returns the record for the topics that a regular expression matches.
-pub(super) fn regex(group: &str, regex: &str, resolved: &ResolvedRegex) -> Record {
+pub(super) fn regex_record(group: &str, regex: &str, resolved: &ResolvedRegex) -> Record {
     let value = m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue {
         topics: resolved.topics.iter().cloned().map(Cow::Owned).collect(),
         version: resolved.version,
@@ -106,7 +106,7 @@ impl ReplayableGroup for ConsumerGroup {
     }
 
     fn into_group(self) -> Group {
-        Group::Consumer(self, Sessions::default())
+        Group::Consumer(self, ConsumerRuntimeState::default())
     }
 
     fn apply(&mut self, record: &Record) {
@@ -133,7 +133,7 @@ impl ReplayableGroup for ConsumerGroup {
             }
             Record::ConsumerCurrent(key, None) if self.members.contains_key(&*key.member_id) => {
                 self.update_member(&key.member_id, |member| {
-                    (member.epoch, member.previous_epoch) = (super::LEAVE, super::LEAVE);
+                    (member.epoch, member.previous_epoch) = (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
                     member.assigned.clear();
                     member.pending_revocation.clear();
                 });

@@ -5,7 +5,7 @@
 
 mod re2;
 
-use super::{ConsumerGroup, Sessions, StepContext, TopicAuthorizer, records};
+use super::{ConsumerGroup, ConsumerRuntimeState, StepContext, TopicAuthorizer, records};
 use coordinator_core::Now;
 use metadata::MetadataImage;
 use regex::{Regex, RegexBuilder};
@@ -49,7 +49,7 @@ pub(super) enum RegexUpdate {
 /// # Errors
 ///
 /// Returns INVALID_REGULAR_EXPRESSION with the reason.
-pub(super) fn check(regex: &str) -> Result<(), ApiError> {
+pub(super) fn validate_regex(regex: &str) -> Result<(), ApiError> {
     compile(regex).map(drop)
 }
 
@@ -93,13 +93,13 @@ pub(super) fn update_regex(
         return RegexUpdate::Unchanged;
     }
     if let Some(old) = old
-        && group.regex_subscribers(old) == 0
+        && group.regex_subscriber_count(old) == 0
     {
         let record = records::regex_tombstone(&step.id, old);
-        step.record(group, record);
+        step.apply_and_append(group, record);
     }
     match new {
-        Some(new) if group.regex_subscribers(new) == 1 => RegexUpdate::Unresolved,
+        Some(new) if group.regex_subscriber_count(new) == 1 => RegexUpdate::Unresolved,
         Some(new) if group.resolved_regexes.contains_key(new) => RegexUpdate::Resolved,
         Some(_) => RegexUpdate::ResolutionPending,
         None => RegexUpdate::Resolved,
@@ -112,7 +112,7 @@ pub(super) fn update_regex(
 /// expensive to do during a heartbeat, and deferring it produces the records in the same order as in Kafka.
 pub(super) fn schedule_refresh(
     group: &ConsumerGroup,
-    sessions: &mut Sessions,
+    sessions: &mut ConsumerRuntimeState,
     step: &mut StepContext<'_>,
     is_new: bool,
 ) {
@@ -132,12 +132,12 @@ pub(super) fn schedule_refresh(
         || is_missing()
     {
         sessions.needs_regex_resolution = true;
-        step.set_timer(step.now.mono);
+        step.set_timer(step.now.monotonic);
     }
 }
 
 /// Resolves all regexes of the group, and bumps the group epoch if the matching topics or their metadata changed.
-pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>) {
+pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut StepContext<'_>) {
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut others = Vec::new();
     for regex in &regexes {
@@ -157,8 +157,8 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
         }
         // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
         // time, without which every heartbeat would trigger another resolution.
-        let record = records::regex(&step.id, regex, &resolved);
-        step.record(group, record);
+        let record = records::regex_record(&step.id, regex, &resolved);
+        step.apply_and_append(group, record);
     }
     let hash = step.metadata_hash(group);
     if !others.is_empty() {

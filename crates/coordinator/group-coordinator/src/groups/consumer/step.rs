@@ -1,6 +1,6 @@
 //! The configuration for consumer group operations, and helpers that they share, such as bumping the group epoch.
 
-use super::{ConsumerGroup, Sessions, State, records};
+use super::{ConsumerGroup, ConsumerRuntimeState, State, records};
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
@@ -88,13 +88,18 @@ impl StepContext<'_> {
     /// Bumps the group epoch.
     pub(super) fn bump_consumer_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
         let epoch = group.epoch().saturating_add(1);
-        let record = records::epoch(&self.id, epoch, metadata_hash);
-        self.record(group, record);
+        let record = records::epoch_record(&self.id, epoch, metadata_hash);
+        self.apply_and_append(group, record);
         self.event_counters.consumer_rebalances += 1;
     }
 
     /// Recomputes the metadata hash, and bumps the group epoch if the hash changed or `must` is set.
-    pub(super) fn refresh_metadata(&mut self, group: &mut ConsumerGroup, sessions: &mut Sessions, must: bool) {
+    pub(super) fn refresh_metadata(
+        &mut self,
+        group: &mut ConsumerGroup,
+        sessions: &mut ConsumerRuntimeState,
+        must: bool,
+    ) {
         let hash = self.metadata_hash(group);
         let has_changed = hash != group.metadata_hash;
         if has_changed && !must {
@@ -108,14 +113,14 @@ impl StepContext<'_> {
             // Kafka before 4.1 stored topic metadata in a partition metadata record. Delete that record, because the
             // metadata hash replaces it.
             let record = records::partition_metadata_tombstone(&self.id);
-            self.record(group, record);
+            self.apply_and_append(group, record);
         }
     }
 
     /// Closes the current rebalance history entry once the group is stable or empty.
     pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
-            self.rebalance_history.assigned(&self.id, group.owned(self.image));
+            self.rebalance_history.record_assignment(&self.id, group.partition_owners(self.image));
             self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
         }
     }

@@ -15,19 +15,19 @@ use types::{ApiError, ErrorCode, Uuid};
 /// # Errors
 ///
 /// Returns UNKNOWN_SERVER_ERROR if the assignor fails.
-pub(super) fn update(group: &mut ConsumerGroup, step: &mut StepContext<'_>) -> Result<(), ApiError> {
+pub(super) fn update_target_assignment(group: &mut ConsumerGroup, step: &mut StepContext<'_>) -> Result<(), ApiError> {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return Ok(());
     }
-    let targets = assign(group, step.image, assignor(group, &step.config.settings.consumer))?;
+    let targets = assign(group, step.image, select_assignor(group, &step.config.settings.consumer))?;
     for (id, target) in targets {
         if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target(&step.id, &id, &target);
-            step.record(group, record);
+            let record = records::target_record(&step.id, &id, &target);
+            step.apply_and_append(group, record);
         }
     }
     let record = records::target_epoch(&step.id, group.epoch, step.now.wall.0);
-    step.record(group, record);
+    step.apply_and_append(group, record);
     Ok(())
 }
 
@@ -47,7 +47,7 @@ pub(super) fn assignor_name<'a>(group: &'a ConsumerGroup, settings: &'a Consumer
 
 /// Returns the group's assignor. A log written by Kafka may name a custom assignor, which Thalweg does not have. In
 /// that case, the first configured built-in assignor is used.
-fn assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
+fn select_assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
     let by_name = AssignorKind::from_name(assignor_name(group, settings));
     let known = || settings.assignors.iter().find_map(|name| AssignorKind::from_name(name));
     by_name.or_else(known).unwrap_or(AssignorKind::Uniform)

@@ -59,7 +59,7 @@ pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String
 }
 
 /// Parses `topic:partition@epoch,..;topic:..`, or `-` for none. A missing epoch is 0.
-pub(super) fn owned(text: &str) -> OwnedPartitions {
+pub(super) fn parse_owned_partitions(text: &str) -> OwnedPartitions {
     let topics = text.split(';').filter(|topic| *topic != "-").map(|topic| {
         let (id, partitions) = topic.split_once(':').expect("the entry should be topic:partitions");
         let partitions = partitions.split(',').map(|one| {

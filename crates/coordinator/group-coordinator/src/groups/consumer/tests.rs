@@ -1,7 +1,7 @@
 //! Tests of the consumer protocol's state transitions, responses and log records.
 
 use super::test_support::{add_topic, image};
-use super::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
+use super::{ConsumerGroup, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, ConsumerSettings};
 use crate::testing::{Harness, TestHeartbeat, join_heartbeat, plain_heartbeat};
 use crate::{Group, Record, Settings};
@@ -32,7 +32,7 @@ fn group(world: &Harness) -> &ConsumerGroup {
     }
 }
 
-fn state(world: &Harness, member: &str) -> MemberState {
+fn member_state(world: &Harness, member: &str) -> MemberState {
     group(world).members()[member].state
 }
 
@@ -43,11 +43,11 @@ fn assigned_partitions(response: &ConsumerGroupHeartbeatResponse<'_>) -> Option<
 }
 
 /// Builds a heartbeat's owned partitions of `t`.
-fn has(partitions: &[i32]) -> Option<Vec<(Uuid, Vec<i32>)>> {
+fn owned_partitions(partitions: &[i32]) -> Option<Vec<(Uuid, Vec<i32>)>> {
     Some(vec![(TOPIC_T, partitions.to_vec())])
 }
 
-fn code(response: Result<ConsumerGroupHeartbeatResponse<'_>, types::ApiError>) -> ErrorCode {
+fn error_code_of(response: Result<ConsumerGroupHeartbeatResponse<'_>, types::ApiError>) -> ErrorCode {
     response.map_or_else(|error| error.code, |_| ErrorCode::None)
 }
 
@@ -132,7 +132,7 @@ fn setup_two_members(world: &mut Harness) -> i32 {
     let must = heartbeat_ok(world, &plain_heartbeat("a", 2));
     let retained = assigned_partitions(&must).expect("a should be told to revoke partitions");
     assert_eq!((must.member_epoch, retained.len()), (2, 3));
-    let moved = heartbeat_ok(world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    let moved = heartbeat_ok(world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     let got = heartbeat_ok(world, &plain_heartbeat("b", 3));
     assert_eq!(assigned_partitions(&got).map(|got| got.len()), Some(3));
@@ -156,7 +156,8 @@ fn first_member_gets_all_partitions_in_one_heartbeat() {
         "an unchanged assignment should not be resent"
     );
     assert_eq!(world.log.len(), 5, "no records should be written");
-    let full = heartbeat_ok(&mut world, &TestHeartbeat { epoch: 2, owned: has(&[0]), ..join_heartbeat("a") });
+    let full =
+        heartbeat_ok(&mut world, &TestHeartbeat { epoch: 2, owned: owned_partitions(&[0]), ..join_heartbeat("a") });
     assert_eq!(
         assigned_partitions(&full),
         Some(vec![0, 1, 2, 3, 4, 5]),
@@ -172,16 +173,22 @@ fn partitions_move_only_after_revocation() {
     let b = heartbeat_ok(&mut world, &join_heartbeat("b"));
     assert_eq!((b.member_epoch, assigned_partitions(&b)), (3, Some(vec![])));
     assert_eq!(record_types_since(&world, mark), "member epoch its-target its-target target current");
-    assert_eq!((state(&world, "a"), state(&world, "b")), (MemberState::Stable, MemberState::UnreleasedPartitions));
+    assert_eq!(
+        (member_state(&world, "a"), member_state(&world, "b")),
+        (MemberState::Stable, MemberState::UnreleasedPartitions)
+    );
     assert_eq!(group(&world).state(), State::Reconciling);
     let a = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     let retained = assigned_partitions(&a).expect("the response should list the partitions to keep");
     assert_eq!(
-        (a.member_epoch, state(&world, "a")),
+        (a.member_epoch, member_state(&world, "a")),
         (2, MemberState::UnrevokedPartitions),
         "the epoch should not advance until the partitions are revoked"
     );
-    let still = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", 2) });
+    let still = heartbeat_ok(
+        &mut world,
+        &TestHeartbeat { owned: owned_partitions(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", 2) },
+    );
     assert_eq!(
         (still.member_epoch, assigned_partitions(&still)),
         (2, None),
@@ -189,8 +196,9 @@ fn partitions_move_only_after_revocation() {
     );
     let waiting = heartbeat_ok(&mut world, &plain_heartbeat("b", 3));
     assert_eq!(assigned_partitions(&waiting), None);
-    let done = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
-    assert_eq!((done.member_epoch, state(&world, "a")), (3, MemberState::Stable));
+    let done =
+        heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
+    assert_eq!((done.member_epoch, member_state(&world, "a")), (3, MemberState::Stable));
     let got = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3)))
         .expect("the partitions should be released");
     assert_eq!(got.len(), 3);
@@ -203,14 +211,14 @@ fn partitions_are_reassigned_when_their_member_leaves() {
     let mut world = new_harness(no_delay_settings());
     let epoch = setup_two_members(&mut world);
     let mark = world.log.len();
-    let left = heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
-    assert_eq!((left.member_epoch, left.member_id.as_deref()), (LEAVE, Some("b")));
+    let left = heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
+    assert_eq!((left.member_epoch, left.member_id.as_deref()), (LEAVE_EPOCH, Some("b")));
     assert_eq!(record_types_since(&world, mark), "-current -its-target -member epoch");
     assert_eq!(group(&world).state(), State::Assigning);
     let all = heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
     assert_eq!((all.member_epoch, assigned_partitions(&all)), (epoch + 1, Some(vec![0, 1, 2, 3, 4, 5])));
-    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
-    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
+    assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
     assert_eq!(group(&world).state(), State::Empty);
     assert!(
         record_types_since(&world, mark).ends_with("-current -its-target -member epoch target"),
@@ -227,7 +235,7 @@ fn member_is_removed_after_session_timeout() {
     heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
     world.advance_ms(1_000);
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
-    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
+    assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
     assert_eq!(
         assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", epoch))).map(|all| all.len()),
         Some(6)
@@ -240,7 +248,7 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
     heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &join_heartbeat("b"));
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
-    assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
+    assert_eq!(member_state(&world, "a"), MemberState::UnrevokedPartitions);
     for _ in 0..9 {
         world.advance_ms(1_000);
         heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
@@ -262,7 +270,7 @@ fn member_that_revokes_partitions_in_time_stays_in_group() {
     let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
         .expect("the response should list the partitions to keep");
     world.advance_ms(9_999);
-    heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     world.advance_ms(20_000);
     assert_eq!(group(&world).members().len(), 2);
 }
@@ -271,7 +279,7 @@ fn member_that_revokes_partitions_in_time_stays_in_group() {
 fn wrong_member_epoch_is_fenced() {
     let mut world = new_harness(no_delay_settings());
     let epoch = setup_two_members(&mut world);
-    let error_of = |world: &mut Harness, heartbeat: &TestHeartbeat| code(world.consumer_heartbeat(heartbeat));
+    let error_of = |world: &mut Harness, heartbeat: &TestHeartbeat| error_code_of(world.consumer_heartbeat(heartbeat));
     assert_eq!(error_of(&mut world, &plain_heartbeat("a", epoch + 1)), ErrorCode::FencedMemberEpoch);
     assert_eq!(
         error_of(&mut world, &plain_heartbeat("a", epoch - 1)),
@@ -279,13 +287,13 @@ fn wrong_member_epoch_is_fenced() {
         "the previous epoch should be fenced if no owned partitions are reported"
     );
     let retained: Vec<i32> = group(&world).members()["a"].assigned[&TOPIC_T].keys().copied().collect();
-    let lost_response = TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", epoch - 1) };
+    let lost_response = TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", epoch - 1) };
     assert_eq!(
         heartbeat_ok(&mut world, &lost_response).member_epoch,
         epoch,
         "the previous epoch should be accepted after a lost response"
     );
-    let too_much = TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", epoch - 1) };
+    let too_much = TestHeartbeat { owned: owned_partitions(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", epoch - 1) };
     assert_eq!(error_of(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
     assert_eq!(error_of(&mut world, &plain_heartbeat("stranger", epoch)), ErrorCode::UnknownMemberId);
     assert_eq!(
@@ -344,7 +352,7 @@ fn member_can_commit_offsets_for_partition_until_it_has_revoked_it() {
         .expect("the response should list the partitions to keep");
     let revoked = (0..6).find(|partition| !retained.contains(partition)).expect("some partitions should be revoked");
     assert_eq!(world.commit_offset("a", 2, revoked, 5), ErrorCode::None);
-    heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(world.commit_offset("a", 2, revoked, 6), ErrorCode::StaleMemberEpoch);
 }
 
@@ -366,7 +374,10 @@ fn static_member_regains_assignment_after_temporary_leave() {
         &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", 2) },
     ))
     .expect("the response should list the partitions to keep");
-    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), owned: has(&retained), ..plain_heartbeat("a", 2) });
+    heartbeat_ok(
+        &mut world,
+        &TestHeartbeat { instance: Some("i"), owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) },
+    );
     heartbeat_ok(&mut world, &plain_heartbeat("b", b));
     let mark = world.log.len();
     let left =
@@ -383,10 +394,10 @@ fn static_member_regains_assignment_after_temporary_leave() {
     assert_eq!((back.member_epoch, assigned_partitions(&back)), (b, Some(retained.clone())));
     assert_eq!(record_types_since(&world, mark), "-current -its-target -member member its-target current current");
     assert_eq!(
-        code(world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", b) })),
+        error_code_of(world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", b) })),
         ErrorCode::FencedInstanceId
     );
-    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("a", b))), ErrorCode::UnknownMemberId);
+    assert_eq!(error_code_of(world.consumer_heartbeat(&plain_heartbeat("a", b))), ErrorCode::UnknownMemberId);
     assert_eq!(group(&world).epoch(), b, "there should be no rebalance");
     assert_eq!(world.commit_offset("a2", b, retained[0], 6), ErrorCode::None);
 }
@@ -407,10 +418,10 @@ fn instance_id_belongs_to_one_member() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
     let other = world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("b") });
-    assert_eq!(code(other), ErrorCode::UnreleasedInstanceId);
+    assert_eq!(error_code_of(other), ErrorCode::UnreleasedInstanceId);
     let unknown = TestHeartbeat { instance: Some("j"), ..plain_heartbeat("a", 2) };
-    assert_eq!(code(world.consumer_heartbeat(&unknown)), ErrorCode::UnknownMemberId);
-    let for_good = TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", LEAVE) };
+    assert_eq!(error_code_of(world.consumer_heartbeat(&unknown)), ErrorCode::UnknownMemberId);
+    let for_good = TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", LEAVE_EPOCH) };
     heartbeat_ok(&mut world, &for_good);
     assert!(group(&world).is_empty());
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("b") });
@@ -454,7 +465,7 @@ fn partitions_of_deleted_topic_are_revoked() {
         },
     );
     assert_eq!(assigned_partitions(&less), Some(vec![]));
-    assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
+    assert_eq!(member_state(&world, "a"), MemberState::UnrevokedPartitions);
     let done = heartbeat_ok(
         &mut world,
         &TestHeartbeat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..plain_heartbeat("a", 2) },
@@ -502,14 +513,14 @@ fn regex_topics_are_assigned_on_next_heartbeat() {
     world.advance_ms(1);
     let more = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!((more.member_epoch, more.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 3));
-    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
     assert!(
         matches!(&world.log[world.log.len() - 3..], [Record::ConsumerRegex(_, None), ..]),
         "{:?}",
         world.log.last()
     );
     let invalid = world.consumer_heartbeat(&TestHeartbeat { topics: None, regex: Some("("), ..join_heartbeat("b") });
-    assert_eq!(code(invalid), ErrorCode::InvalidRegularExpression);
+    assert_eq!(error_code_of(invalid), ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
@@ -541,8 +552,8 @@ fn target_assignment_is_computed_at_most_once_per_assignment_interval() {
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(group(&world).target_epoch(), 3);
     // When a member joins an empty group, the assignment is computed without waiting for the assignment interval.
-    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
-    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &join_heartbeat("c"))).map(|all| all.len()), Some(6));
 }
 
@@ -563,7 +574,7 @@ fn full_group_rejects_new_members() {
     settings.consumer.size_max = 1;
     let mut world = new_harness(settings);
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
-    assert_eq!(code(world.consumer_heartbeat(&join_heartbeat("b"))), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(error_code_of(world.consumer_heartbeat(&join_heartbeat("b"))), ErrorCode::GroupMaxSizeReached);
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", STATIC_LEAVE_EPOCH) });
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a2") });
 }
@@ -571,7 +582,7 @@ fn full_group_rejects_new_members() {
 #[test]
 fn invalid_heartbeats_are_rejected_without_side_effects() {
     let mut world = new_harness(no_delay_settings());
-    let error_of = |world: &mut Harness, heartbeat: TestHeartbeat| code(world.consumer_heartbeat(&heartbeat));
+    let error_of = |world: &mut Harness, heartbeat: TestHeartbeat| error_code_of(world.consumer_heartbeat(&heartbeat));
     for heartbeat in [
         join_heartbeat(""),
         plain_heartbeat("", 1),
@@ -580,14 +591,14 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
         TestHeartbeat { rack: Some(" "), ..join_heartbeat("a") },
         TestHeartbeat { rebalance_ms: -1, ..join_heartbeat("a") },
         TestHeartbeat { owned: None, ..join_heartbeat("a") },
-        TestHeartbeat { owned: has(&[1]), ..join_heartbeat("a") },
+        TestHeartbeat { owned: owned_partitions(&[1]), ..join_heartbeat("a") },
         TestHeartbeat { topics: None, ..join_heartbeat("a") },
         plain_heartbeat("a", STATIC_LEAVE_EPOCH),
         plain_heartbeat("a", -3),
     ] {
         assert_eq!(error_of(&mut world, heartbeat.clone()), ErrorCode::InvalidRequest, "{heartbeat:?}");
     }
-    assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE)), ErrorCode::GroupIdNotFound);
+    assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE_EPOCH)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
     let response = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
     assert_eq!(
@@ -607,7 +618,8 @@ fn group_survives_coordinator_failover() {
     let before = group(&world).clone();
     world.reload();
     assert_eq!(group(&world), &before, "reloading during a reconciliation should restore the same state");
-    let moved = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    let moved =
+        heartbeat_ok(&mut world, &TestHeartbeat { owned: owned_partitions(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|got| got.len()), Some(3));
     world.advance_ms(44_999);
@@ -631,7 +643,7 @@ fn rebalance_timeout_is_enforced_after_reload() {
 fn records_in_unexpected_order_can_be_loaded() {
     let mut world = new_harness(no_delay_settings());
     setup_two_members(&mut world);
-    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     let log = world.log.clone();
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
     tombstones.push(super::records::epoch_tombstone("g"));
@@ -652,7 +664,7 @@ fn group_and_its_offsets_can_be_deleted_only_when_group_is_empty() {
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
-    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
     let mark = world.log.len();
     assert_eq!(world.delete("g"), ErrorCode::None);
     assert_eq!(record_types_since(&world, mark), "-offset -target -partitions -epoch");
@@ -672,18 +684,18 @@ fn offsets_expire_only_after_group_is_empty() {
         world.advance_ms(44_000);
         heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
         world.now.wall = world.now.wall.plus_millis(week_ms / 2);
-        world.now.mono = world.now.mono.plus_millis(1);
+        world.now.monotonic = world.now.monotonic.plus_millis(1);
     }
     world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
-    world.commit();
+    world.commit_staged_batches();
     assert!(
         world.shard.machine().offsets().get("g", "t", 0).is_some(),
         "the offset should be kept while a subscribes to the topic"
     );
-    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE_EPOCH));
     let mark = world.log.len();
     world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
-    world.commit();
+    world.commit_staged_batches();
     assert_eq!(record_types_since(&world, mark), "-offset -target -partitions -epoch");
 }
 
@@ -812,7 +824,7 @@ fn describe_shows_current_and_target_assignments() {
 fn rebalance_history_records_rebalances_and_moves() {
     let mut world = new_harness(no_delay_settings());
     setup_two_members(&mut world);
-    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE_EPOCH));
     heartbeat_ok(&mut world, &plain_heartbeat("a", 3));
     let history = world.shard.machine().history();
     let entries: Vec<(i32, usize, &str, usize)> = history

@@ -1,6 +1,6 @@
 //! Validates ConsumerGroupHeartbeat requests. All checks run before any state changes.
 
-use super::{ConsumerGroup, LEAVE, Member, MemberState, STATIC_LEAVE_EPOCH, regex};
+use super::{ConsumerGroup, LEAVE_EPOCH, Member, MemberState, STATIC_LEAVE_EPOCH, regex};
 use crate::assignor::TopicPartitions;
 use crate::membership::{self, check_instance, unknown_member, unreleased_instance_error};
 use crate::settings::ConsumerSettings;
@@ -18,7 +18,7 @@ pub(super) struct ValidatedHeartbeat {
 }
 
 /// Validates the request fields, independent of the group's state.
-pub(super) fn check(
+pub(super) fn validate_request_fields(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     version: i16,
     settings: &ConsumerSettings,
@@ -27,7 +27,9 @@ pub(super) fn check(
     let is_empty =
         |text: &Option<std::borrow::Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
     let epoch = request.member_epoch;
-    if (version >= CLIENT_MEMBER_ID_MIN_VERSION || epoch > 0 || epoch == LEAVE) && request.member_id.trim().is_empty() {
+    if (version >= CLIENT_MEMBER_ID_MIN_VERSION || epoch > 0 || epoch == LEAVE_EPOCH)
+        && request.member_id.trim().is_empty()
+    {
         return invalid("MemberId can't be empty.");
     }
     if request.group_id.trim().is_empty() {
@@ -68,7 +70,7 @@ pub(super) fn check(
 }
 
 /// Returns the partitions that the member reports as owned, or `None` if the field is null.
-pub(super) fn owned(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<TopicPartitions> {
+pub(super) fn reported_owned_partitions(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<TopicPartitions> {
     let topics = request.topic_partitions.as_ref()?;
     let mut owned = TopicPartitions::new();
     for topic in topics {
@@ -86,7 +88,7 @@ pub(super) fn validate_membership(
     member_id: &str,
 ) -> Result<ValidatedHeartbeat, ApiError> {
     check_group_size(group, size_max, &request.member_id, request.instance_id.as_deref())?;
-    let owned = owned(request);
+    let owned = reported_owned_partitions(request);
     let is_joining = request.member_epoch == 0;
     let known = group.members().get(member_id);
     let mut admitted = ValidatedHeartbeat { replaced_member_id: None };
@@ -109,9 +111,10 @@ pub(super) fn validate_membership(
         return Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason));
     }
     let requested = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
-    let is_known = |regex: &str| before.and_then(Member::regex) == Some(regex) || group.regex_subscribers(regex) > 0;
+    let is_known =
+        |regex: &str| before.and_then(Member::regex) == Some(regex) || group.regex_subscriber_count(regex) > 0;
     match requested {
-        Some(regex) if !is_known(regex) => regex::check(regex)?,
+        Some(regex) if !is_known(regex) => regex::validate_regex(regex)?,
         _ => {}
     }
     Ok(admitted)

@@ -5,7 +5,7 @@ use crate::group_id::GroupId;
 use crate::groups::share::no_offsets_error;
 use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
 use crate::{ClassicGroup, Record, error_from_code};
-use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionEnd};
+use coordinator_core::{Effects, Now, PendingRequestId, ProducerIdAndEpoch, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -36,9 +36,9 @@ impl Groups {
         request: &OffsetCommitRequest<'_>,
         effects: &mut Effects<Groups>,
     ) {
-        let id = self.id(&request.group_id);
+        let id = self.intern_group_id(&request.group_id);
         let checked = self.check_commit(&id, cx, request, effects).and_then(|()| self.check_partitions(request));
-        self.commit(checked, cx, request, None, effects);
+        self.append_offset_commits(checked, cx, request, None, effects);
     }
 
     /// Like [`Groups::commit_offsets`], but within a transaction whose producer the caller has verified. The offsets
@@ -49,13 +49,13 @@ impl Groups {
     /// If the commit is rejected, the response carries one error code that applies to all partitions.
     pub fn commit_txn_offsets(
         &mut self,
-        transaction: Transaction,
+        transaction: ProducerIdAndEpoch,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
         effects: &mut Effects<Groups>,
     ) {
         let checked = self.check_commit_in_transaction(request);
-        self.commit(checked, cx, request, Some(transaction), effects);
+        self.append_offset_commits(checked, cx, request, Some(transaction), effects);
     }
 
     /// Writes a transaction marker to this `__consumer_offsets` partition, ending a transaction that may have committed
@@ -65,12 +65,12 @@ impl Groups {
         effects.reply(ticket, Ok(Reply::Done));
     }
 
-    fn commit(
+    fn append_offset_commits(
         &mut self,
         checked: Result<(), ApiError>,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
-        transaction: Option<Transaction>,
+        transaction: Option<ProducerIdAndEpoch>,
         effects: &mut Effects<Groups>,
     ) {
         if let Err(error) = checked {
@@ -248,14 +248,14 @@ impl Groups {
             let partitions = topic.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
                 if is_read {
-                    return deleted(index, ErrorCode::GroupSubscribedToTopic);
+                    return offset_delete_result(index, ErrorCode::GroupSubscribedToTopic);
                 }
                 let (group, topic) = (&*request.group_id, &*topic.name);
                 if self.offsets.get(group, topic, index).is_some() || self.offsets.is_unstable(group, topic, index) {
                     effects.append(tombstone(group, topic, index));
                     deletions += 1;
                 }
-                deleted(index, ErrorCode::None)
+                offset_delete_result(index, ErrorCode::None)
             });
             OffsetDeleteResponseTopic { name: Cow::Owned(topic.name.to_string()), partitions: partitions.collect() }
         });
@@ -278,7 +278,10 @@ impl Groups {
     }
 
     pub(crate) fn schedule_retention(&self, now: Now, effects: &mut Effects<Groups>) {
-        effects.schedule_timer(Timer::OffsetRetention, now.mono.plus_millis(self.settings.offsets_retention_check_ms));
+        effects.schedule_timer(
+            Timer::OffsetRetention,
+            now.monotonic.plus_millis(self.settings.offsets_retention_check_ms),
+        );
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets (KIP-211).
@@ -353,6 +356,6 @@ fn to_txn_commit_error(error: ApiError) -> ApiError {
     }
 }
 
-fn deleted(partition_index: i32, code: ErrorCode) -> OffsetDeleteResponsePartition {
+fn offset_delete_result(partition_index: i32, code: ErrorCode) -> OffsetDeleteResponsePartition {
     OffsetDeleteResponsePartition { partition_index, error_code: code.code() }
 }

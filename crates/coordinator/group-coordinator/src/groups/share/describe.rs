@@ -1,10 +1,10 @@
 //! ShareGroupDescribe (KIP-932).
 
-use super::{ASSIGNOR, Member, ShareGroup, not_found_error};
+use super::{ASSIGNOR_NAME, Member, ShareGroup, not_found_error};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
@@ -25,9 +25,10 @@ impl Groups {
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Share(group, _)) => {
-                let mut described = group.described(id, &self.image);
+                let mut described = group.to_described_group(id, &self.image);
                 if with_history {
-                    described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
+                    described.unknown_tags =
+                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
                 }
                 described
             }
@@ -51,13 +52,13 @@ fn owned_cow(text: &str) -> Cow<'static, str> {
 }
 
 impl ShareGroup {
-    fn described(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
+    fn to_described_group(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         m::DescribedGroup {
             group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
             group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
-            assignor_name: Cow::Borrowed(ASSIGNOR),
+            assignor_name: Cow::Borrowed(ASSIGNOR_NAME),
             members: self.members.iter().map(|(id, member)| describe_member(id, member, image)).collect(),
             ..m::DescribedGroup::default()
         }

@@ -1,8 +1,8 @@
 //! Handles ShareGroupHeartbeat (KIP-932): a member joins, reports its subscription and receives the partitions to fetch
 //! from.
 
-use super::states::{self, Initialize};
-use super::{LEAVE, Member, ShareGroup, SoftState, StepContext, leave, not_found_error, records, target};
+use super::states::{self, InitializeStateRequest};
+use super::{LEAVE_EPOCH, Member, ShareGroup, SoftState, StepContext, leave, not_found_error, records, target};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::membership::{names_fit_in_record, unknown_member};
@@ -15,11 +15,11 @@ use types::{ApiError, ErrorCode};
 /// A ShareGroupHeartbeat response, together with the partition states that the share coordinator must initialize. The
 /// response is sent without waiting for the initialization.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Heartbeat {
+pub struct HeartbeatOutcome {
     /// The response.
     pub response: ShareGroupHeartbeatResponse<'static>,
     /// The partition states to initialize.
-    pub initialize: Option<Initialize>,
+    pub initialize: Option<InitializeStateRequest>,
 }
 
 /// Handles a ShareGroupHeartbeat request.
@@ -29,15 +29,15 @@ pub(crate) fn heartbeat(
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let result = check(request).and_then(|()| match request.member_epoch {
-        LEAVE => leave::handle_leave_heartbeat(groups, cx, request, effects),
+    let result = validate_request_fields(request).and_then(|()| match request.member_epoch {
+        LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
         _ => handle_heartbeat(groups, cx, request, effects),
     });
     effects.reply(cx.request_id, result.map(|result| Reply::ShareHeartbeat(Box::new(result))));
 }
 
 /// Validates the request fields, independent of the group's state.
-fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+fn validate_request_fields(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     if request.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");
@@ -55,7 +55,7 @@ fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
         0 if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
             invalid("SubscribedTopicNames must be set in first request.")
         }
-        epoch if epoch < LEAVE => invalid("MemberEpoch is invalid."),
+        epoch if epoch < LEAVE_EPOCH => invalid("MemberEpoch is invalid."),
         _ => Ok(()),
     }
 }
@@ -65,7 +65,7 @@ fn handle_heartbeat(
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, ApiError> {
+) -> Result<HeartbeatOutcome, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.share.size_max);
     match groups.groups.get(id) {
         Some(Group::Share(group, _)) => validate_membership(group, id, request, size_max)?,
@@ -130,7 +130,7 @@ fn apply_heartbeat(
     step: &mut StepContext<'_>,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
-) -> Heartbeat {
+) -> HeartbeatOutcome {
     let id = &*request.member_id;
     let is_behind = group.target_epoch >= group.epoch && group.has_unassigned_partitions();
     let must_assign = update_subscription(group, step, cx, request) || is_behind;
@@ -143,7 +143,7 @@ fn apply_heartbeat(
         }
         live.is_hash_current = true;
     }
-    target::update(group, step);
+    target::update_target_assignment(group, step);
     let has_other_partitions = reconcile(group, step, id, is_next_epoch);
     live.renew_session(step, id);
     step.finish_rebalance_if_assigned(group);
@@ -156,7 +156,10 @@ fn apply_heartbeat(
         assignment: send_assignment.then(|| assignment_of(member)),
         ..ShareGroupHeartbeatResponse::default()
     };
-    Heartbeat { response, initialize: states::initialize(group, &mut live.init_requested_at, step) }
+    HeartbeatOutcome {
+        response,
+        initialize: states::request_state_initialization(group, &mut live.init_requested_at, step),
+    }
 }
 
 /// Persists a member's updated metadata. Returns whether its subscription changed.
@@ -190,8 +193,8 @@ fn update_subscription(
         Some(_) if has_other_topics => step.record_rebalance_event(format!("{id} changed its subscription")),
         Some(_) => {}
     }
-    let record = records::member(&step.id, id, &updated);
-    step.record(group, record);
+    let record = records::member_record(&step.id, id, &updated);
+    step.apply_and_append(group, record);
     has_other_topics
 }
 
@@ -213,8 +216,8 @@ fn reconcile(group: &mut ShareGroup, step: &mut StepContext<'_>, id: &str, is_ne
         return false;
     }
     let has_other_partitions = next.assigned != member.assigned;
-    let record = records::current(&step.id, id, &next);
-    step.record(group, record);
+    let record = records::current_assignment_record(&step.id, id, &next);
+    step.apply_and_append(group, record);
     has_other_partitions
 }
 

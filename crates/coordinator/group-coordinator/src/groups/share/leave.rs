@@ -1,6 +1,6 @@
 //! Removes share group members that leave or time out.
 
-use super::{Heartbeat, ShareGroup, SoftState, StepContext, not_found_error, records};
+use super::{HeartbeatOutcome, ShareGroup, SoftState, StepContext, not_found_error, records};
 use crate::group_id::GroupId;
 use crate::groups::{Groups, RequestContext};
 use crate::membership::unknown_member;
@@ -17,7 +17,7 @@ pub(super) fn handle_leave_heartbeat(
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, ApiError> {
+) -> Result<HeartbeatOutcome, ApiError> {
     let (id, member_id) = (&*request.group_id, &*request.member_id);
     let error = not_found_error(groups.groups.get(id), id);
     let (group, live, mut step) = groups.share_context(id, cx.now, effects).ok_or(error)?;
@@ -25,17 +25,17 @@ pub(super) fn handle_leave_heartbeat(
         return Err(unknown_member(id, member_id));
     }
     let leaving = BTreeSet::from([member_id.to_owned()]);
-    remove(group, live, &mut step, &leaving, || format!("left: {member_id}"));
+    remove_members(group, live, &mut step, &leaving, || format!("left: {member_id}"));
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
         member_epoch: request.member_epoch,
         ..ShareGroupHeartbeatResponse::default()
     };
-    Ok(Heartbeat { response, initialize: None })
+    Ok(HeartbeatOutcome { response, initialize: None })
 }
 
 /// Removes members and bumps the group epoch.
-pub(super) fn remove(
+pub(super) fn remove_members(
     group: &mut ShareGroup,
     live: &mut SoftState,
     step: &mut StepContext<'_>,
@@ -53,7 +53,7 @@ pub(super) fn remove(
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.record(group, record);
+            step.apply_and_append(group, record);
         }
         live.remove_member(id);
     }
@@ -63,7 +63,7 @@ pub(super) fn remove(
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // `group.share.assignment.interval.ms`.
         let record = records::target_epoch(&step.id, group.epoch, 0);
-        step.record(group, record);
+        step.apply_and_append(group, record);
     }
     step.finish_rebalance_if_assigned(group);
 }

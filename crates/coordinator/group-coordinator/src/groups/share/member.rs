@@ -42,7 +42,7 @@ impl Default for Member {
 }
 
 impl Member {
-    pub(super) fn metadata(&self) -> ShareGroupMemberMetadataValue<'static> {
+    pub(super) fn to_member_metadata_value(&self) -> ShareGroupMemberMetadataValue<'static> {
         ShareGroupMemberMetadataValue {
             rack_id: self.rack_id.clone().map(Cow::Owned),
             client_id: Cow::Owned(self.client_id.clone()),
@@ -59,7 +59,7 @@ impl Member {
         self.topics = value.subscribed_topic_names.iter().map(ToString::to_string).collect();
     }
 
-    pub(super) fn current(&self) -> ShareGroupCurrentMemberAssignmentValue {
+    pub(super) fn to_assignment_value(&self) -> ShareGroupCurrentMemberAssignmentValue {
         let assigned = self.assigned.iter().map(|(topic, partitions)| AssignedPartitions {
             topic_id: *topic,
             partitions: partitions.iter().copied().collect(),

@@ -4,8 +4,8 @@
 //! coordinator, with a call to the share coordinator in between.
 
 use super::{
-    Initialize, PartitionsByTopicId, ShareGroup, SoftState, StatePartitionMetadata, StepContext, not_found_error,
-    records,
+    InitializeStateRequest, PartitionsByTopicId, ShareGroup, SoftState, StatePartitionMetadata, StepContext,
+    not_found_error, records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
@@ -26,12 +26,12 @@ pub struct AlterOffsetsResult {
     /// The result to return for each partition if the share coordinator reinitializes its state successfully.
     pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
     /// The states to initialize.
-    pub initialize: Initialize,
+    pub initialize: InitializeStateRequest,
 }
 
 /// The topics whose state the share coordinator must delete for a group.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Deleted {
+pub struct ShareStateDeletion {
     /// The topics to delete, with all partitions that have state.
     pub topics: PartitionsByTopicId,
     /// Requested topics that cannot be deleted because they do not exist or the group has no state for them, each with
@@ -76,8 +76,8 @@ impl Groups {
         if !succeeded {
             live.init_requested_at.retain(|topic, _| !topics.contains_key(topic));
         }
-        let record = records::states(&step.id, &states);
-        step.record(group, record);
+        let record = records::state_metadata_record(&step.id, &states);
+        step.apply_and_append(group, record);
     }
 
     /// Sets the start offsets of an empty share group, creating the group if necessary.
@@ -105,7 +105,7 @@ impl Groups {
         let altered = altered.and_then(|()| {
             let (group, live, mut step) =
                 self.share_context(id, cx.now, effects).ok_or_else(|| not_found_error(None, id))?;
-            Ok(alter(group, live, &mut step, topics))
+            Ok(alter_offsets(group, live, &mut step, topics))
         });
         effects.reply(cx.request_id, altered.map(Reply::AlterShareOffsets));
     }
@@ -126,7 +126,7 @@ impl Groups {
         let deleted = match self.share_context(id, cx.now, effects) {
             None => Err(error),
             Some((group, ..)) if !group.is_empty() => Err(non_empty_group_error()),
-            Some((group, _, mut step)) => Ok(delete(group, &mut step, topics)),
+            Some((group, _, mut step)) => Ok(delete_offsets(group, &mut step, topics)),
         };
         effects.reply(cx.request_id, deleted.map(Reply::ShareDeleted));
     }
@@ -145,9 +145,11 @@ impl Groups {
             let known = states.deleting.keys().filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
             topics.extend(known.map(|(id, topic)| (id, name_and_partitions(topic))));
             let deleting = topics.iter().map(|(topic, (name, _))| (*topic, name.clone())).collect();
-            let record =
-                records::states(&step.id, &StatePartitionMetadata { deleting, ..StatePartitionMetadata::default() });
-            step.record(group, record);
+            let record = records::state_metadata_record(
+                &step.id,
+                &StatePartitionMetadata { deleting, ..StatePartitionMetadata::default() },
+            );
+            step.apply_and_append(group, record);
             doomed.push(((*id).to_owned(), topics));
         }
         effects.reply(cx.request_id, Ok(Reply::DeletingShareGroups(doomed)));
@@ -158,8 +160,8 @@ impl Groups {
         let Some((group, _, mut step)) = self.share_context(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
         states.deleting.retain(|topic, _| !topics.contains(topic));
-        let record = records::states(&step.id, &states);
-        step.record(group, record);
+        let record = records::state_metadata_record(&step.id, &states);
+        step.apply_and_append(group, record);
     }
 
     /// Removes deleted topics from the state metadata of all share groups.
@@ -168,7 +170,7 @@ impl Groups {
             let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };
             let mut left = states.clone();
             if topics.iter().filter(|topic| left.remove_topic(**topic)).count() > 0 {
-                effects.append(records::states(id, &left));
+                effects.append(records::state_metadata_record(id, &left));
                 effects.end_atomic_part();
             }
         }
@@ -179,14 +181,14 @@ fn non_empty_group_error() -> ApiError {
     ApiError::new(ErrorCode::NonEmptyGroup, "The group is not empty.")
 }
 
-fn alter(
+fn alter_offsets(
     group: &mut ShareGroup,
     live: &mut SoftState,
     step: &mut StepContext<'_>,
     requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
-    let mut initialize = Initialize { state_epoch: group.epoch, topics: BTreeMap::new() };
+    let mut initialize = InitializeStateRequest { state_epoch: group.epoch, topics: BTreeMap::new() };
     let topics = requested.iter().map(|requested| {
         let topic = step.image.topics().by_name(&requested.topic_name);
         let partitions = requested.partitions.iter().map(|one| {
@@ -204,7 +206,7 @@ fn alter(
             let new = || (requested.topic_name.to_string(), BTreeSet::new());
             states.initializing.entry(id).or_insert_with(new).1.insert(index);
             states.deleting.remove(&id);
-            live.init_requested_at.insert(id, step.now.mono);
+            live.init_requested_at.insert(id, step.now.monotonic);
             AlterShareGroupOffsetsResponsePartition { partition_index: index, ..Default::default() }
         });
         AlterShareGroupOffsetsResponseTopic {
@@ -215,13 +217,13 @@ fn alter(
         }
     });
     let topics = topics.collect();
-    let record = records::states(&step.id, &states);
-    step.record(group, record);
+    let record = records::state_metadata_record(&step.id, &states);
+    step.apply_and_append(group, record);
     AlterOffsetsResult { topics, initialize }
 }
 
-fn delete(group: &mut ShareGroup, step: &mut StepContext<'_>, names: &[&str]) -> Deleted {
-    let mut deleted = Deleted::default();
+fn delete_offsets(group: &mut ShareGroup, step: &mut StepContext<'_>, names: &[&str]) -> ShareStateDeletion {
+    let mut deleted = ShareStateDeletion::default();
     let Some(mut states) = group.states.clone() else { return deleted };
     for name in names {
         let Some(topic) = step.image.topics().by_name(name) else {
@@ -238,7 +240,7 @@ fn delete(group: &mut ShareGroup, step: &mut StepContext<'_>, names: &[&str]) ->
             deleted.unknown.push(((*name).to_owned(), ApiError::new(ErrorCode::UnknownTopicOrPartition, reason)));
         }
     }
-    let record = records::states(&step.id, &states);
-    step.record(group, record);
+    let record = records::state_metadata_record(&step.id, &states);
+    step.apply_and_append(group, record);
     deleted
 }

@@ -17,8 +17,8 @@ keys! {
 }
 
 /// Returns the record for a member's metadata and subscription.
-pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
-    Record::ShareMember(member_key(group, id), Some(member.metadata()))
+pub(super) fn member_record(group: &str, id: &str, member: &Member) -> Record {
+    Record::ShareMember(member_key(group, id), Some(member.to_member_metadata_value()))
 }
 
 pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
@@ -26,7 +26,7 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 }
 
 /// Returns the record for the group epoch.
-pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
+pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     let value = m::share_group_metadata_value::ShareGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
     Record::Share(epoch_key(group), Some(value))
 }
@@ -50,7 +50,7 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for a member's target assignment.
-pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
+pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions) -> Record {
     use m::share_group_target_assignment_member_value::{ShareGroupTargetAssignmentMemberValue, TopicPartition};
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
         topic_id: *topic,
@@ -66,8 +66,8 @@ pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
 }
 
 /// Returns the record for a member's current assignment.
-pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
-    Record::ShareCurrent(current_key(group, id), Some(member.current()))
+pub(super) fn current_assignment_record(group: &str, id: &str, member: &Member) -> Record {
+    Record::ShareCurrent(current_key(group, id), Some(member.to_assignment_value()))
 }
 
 pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -75,8 +75,8 @@ pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record 
 }
 
 /// Returns the record that lists the partitions with state in the share coordinator.
-pub(super) fn states(group: &str, states: &StatePartitionMetadata) -> Record {
-    Record::ShareStates(states_key(group), Some(states.value()))
+pub(super) fn state_metadata_record(group: &str, states: &StatePartitionMetadata) -> Record {
+    Record::ShareStates(states_key(group), Some(states.to_record_value()))
 }
 
 pub(super) fn state_metadata_tombstone(group: &str) -> Record {
@@ -118,7 +118,7 @@ impl ReplayableGroup for ShareGroup {
             }
             Record::ShareCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
-                    (member.epoch, member.previous_epoch) = (super::LEAVE, super::LEAVE);
+                    (member.epoch, member.previous_epoch) = (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
                     member.assigned.clear();
                 }
             }

@@ -22,7 +22,7 @@ pub struct SoftState {
 impl SoftState {
     /// Renews a member's session.
     pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str) {
-        let at = step.now.mono.plus_millis(i64::from(step.config.session_timeout_ms));
+        let at = step.now.monotonic.plus_millis(i64::from(step.config.session_timeout_ms));
         let known = match self.members.get_mut(id) {
             Some(known) => Some(std::mem::replace(known, at)),
             None => self.members.insert(id.to_owned(), at),
@@ -52,9 +52,9 @@ pub(crate) fn on_loaded(group: &ShareGroup, live: &mut SoftState, step: &mut Ste
 /// Removes members whose session has expired and schedules the next timer.
 pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
     let Some((group, live, mut step)) = groups.share_context(id, now, effects) else { return };
-    let expired = live.members.iter().filter(|(_, until)| **until <= now.mono);
+    let expired = live.members.iter().filter(|(_, until)| **until <= now.monotonic);
     let expired: BTreeSet<String> = expired.map(|(id, _)| id.clone()).collect();
-    leave::remove(group, live, &mut step, &expired, || {
+    leave::remove_members(group, live, &mut step, &expired, || {
         let names: Vec<&str> = expired.iter().map(String::as_str).collect();
         format!("removed members whose sessions timed out: {}", names.join(", "))
     });

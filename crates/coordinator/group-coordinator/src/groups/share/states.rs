@@ -28,7 +28,7 @@ pub struct StatePartitionMetadata {
 
 /// A request for the share coordinator to initialize partition state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Initialize {
+pub struct InitializeStateRequest {
     /// The state epoch, which is the group epoch.
     pub state_epoch: i32,
     /// The start offset of each partition by topic, or -1 to let the leader determine it.
@@ -36,7 +36,7 @@ pub struct Initialize {
 }
 
 impl StatePartitionMetadata {
-    pub(super) fn value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
+    pub(super) fn to_record_value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
         let topics = |by_topic: &PartitionsByTopicId| {
             let topics = by_topic.iter().map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
                 topic_id: *topic_id,
@@ -117,13 +117,13 @@ impl ShareGroup {
 }
 
 /// Requests initialization of every subscribed partition that has no state. Recently requested partitions are skipped.
-pub(super) fn initialize(
+pub(super) fn request_state_initialization(
     group: &mut ShareGroup,
     requested_at: &mut BTreeMap<Uuid, Monotonic>,
     step: &mut StepContext<'_>,
-) -> Option<Initialize> {
+) -> Option<InitializeStateRequest> {
     let known = group.states.clone().unwrap_or_default();
-    let now = step.now.mono;
+    let now = step.now.monotonic;
     let mut next = known.clone();
     let mut topics: BTreeMap<Uuid, BTreeMap<i32, i64>> = BTreeMap::new();
     for name in group.subscribed_topics() {
@@ -152,7 +152,7 @@ pub(super) fn initialize(
     if topics.is_empty() {
         return None;
     }
-    let record = records::states(&step.id, &next);
-    step.record(group, record);
-    Some(Initialize { state_epoch: group.epoch, topics })
+    let record = records::state_metadata_record(&step.id, &next);
+    step.apply_and_append(group, record);
+    Some(InitializeStateRequest { state_epoch: group.epoch, topics })
 }

@@ -13,8 +13,8 @@ impl StepContext<'_> {
 
     /// Bumps the group epoch.
     pub(super) fn bump_share_epoch(&mut self, group: &mut ShareGroup, metadata_hash: i64) {
-        let record = records::epoch(&self.id, group.epoch.saturating_add(1), metadata_hash);
-        self.record(group, record);
+        let record = records::epoch_record(&self.id, group.epoch.saturating_add(1), metadata_hash);
+        self.apply_and_append(group, record);
         self.event_counters.share_rebalances += 1;
     }
 

@@ -8,7 +8,7 @@ use types::Uuid;
 
 /// Computes the target assignment for the current group epoch. Does nothing if the target is already up to date, or if
 /// it was computed less than `group.share.assignment.interval.ms` ago.
-pub(super) fn update(group: &mut ShareGroup, step: &mut StepContext<'_>) {
+pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut StepContext<'_>) {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return;
     }
@@ -23,12 +23,12 @@ pub(super) fn update(group: &mut ShareGroup, step: &mut StepContext<'_>) {
     });
     for (id, target) in assign(&members.collect::<Vec<_>>(), &assignable) {
         if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target(&step.id, &id, &target);
-            step.record(group, record);
+            let record = records::target_record(&step.id, &id, &target);
+            step.apply_and_append(group, record);
         }
     }
     let record = records::target_epoch(&step.id, group.epoch, step.now.wall.0);
-    step.record(group, record);
+    step.apply_and_append(group, record);
 }
 
 /// Returns the IDs of the named topics that exist.

@@ -16,7 +16,12 @@ fn new_harness() -> Harness {
     Harness::with_image(Settings::default(), image(&[("t", 2), ("u", 1)]))
 }
 
-fn heartbeat(world: &mut Harness, member: &str, epoch: i32, topics: &[&'static str]) -> Result<Heartbeat, ApiError> {
+fn heartbeat(
+    world: &mut Harness,
+    member: &str,
+    epoch: i32,
+    topics: &[&'static str],
+) -> Result<HeartbeatOutcome, ApiError> {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -33,7 +38,7 @@ fn heartbeat(world: &mut Harness, member: &str, epoch: i32, topics: &[&'static s
 }
 
 /// Returns the member epoch and, if the response has an assignment, its partitions of `t`.
-fn epoch_and_partitions(response: &Heartbeat) -> (i32, Option<Vec<i32>>) {
+fn epoch_and_partitions(response: &HeartbeatOutcome) -> (i32, Option<Vec<i32>>) {
     let assignment = response.response.assignment.as_ref();
     let topics =
         assignment.map(|assignment| assignment.topic_partitions.iter().filter(|topic| topic.topic_id == TOPIC_T));
@@ -41,14 +46,14 @@ fn epoch_and_partitions(response: &Heartbeat) -> (i32, Option<Vec<i32>>) {
 }
 
 /// Simulates the share coordinator's response to an initialization request.
-fn complete_initialization(world: &mut Harness, initialize: &Initialize, succeeded: bool) {
+fn complete_initialization(world: &mut Harness, initialize: &InitializeStateRequest, succeeded: bool) {
     let topics =
         initialize.topics.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect();
     let now = world.now;
     world
         .shard
         .run_operation(|groups, effects| groups.on_share_state_initialized(now, "g", &topics, succeeded, effects));
-    world.commit();
+    world.commit_staged_batches();
 }
 
 fn record_types_since(world: &Harness, mark: usize) -> String {
@@ -126,7 +131,8 @@ fn share_state_initialization_is_retried_after_timeout_or_failure() {
 #[test]
 fn share_group_tracks_membership_through_invalid_heartbeats_leave_and_timeout() {
     let mut world = new_harness();
-    let code = |response: Result<Heartbeat, ApiError>| response.map_or_else(|error| error.code, |_| ErrorCode::None);
+    let code =
+        |response: Result<HeartbeatOutcome, ApiError>| response.map_or_else(|error| error.code, |_| ErrorCode::None);
     assert_eq!(code(heartbeat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);
     assert_eq!(code(heartbeat(&mut world, "a", 1, &[])), ErrorCode::GroupIdNotFound);
     assert_eq!(code(heartbeat(&mut world, "a", 0, &["t"])), ErrorCode::None);
@@ -134,7 +140,7 @@ fn share_group_tracks_membership_through_invalid_heartbeats_leave_and_timeout() 
     assert_eq!(code(heartbeat(&mut world, "a", 7, &[])), ErrorCode::FencedMemberEpoch);
     assert_eq!(code(heartbeat(&mut world, "b", 0, &["t"])), ErrorCode::None);
     let mark = world.log.len();
-    assert_eq!(heartbeat(&mut world, "b", LEAVE, &[]).unwrap().response.member_epoch, LEAVE);
+    assert_eq!(heartbeat(&mut world, "b", LEAVE_EPOCH, &[]).unwrap().response.member_epoch, LEAVE_EPOCH);
     assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11");
     let mark = world.log.len();
     world.advance_ms(45_000);

@@ -2,7 +2,7 @@
 
 use super::{EventCounters, GroupCounts};
 use crate::Settings;
-use crate::groups::consumer::LEAVE;
+use crate::groups::consumer::LEAVE_EPOCH;
 use crate::groups::consumer::test_support::image;
 use crate::testing::{Harness, join_heartbeat, join_request, plain_heartbeat};
 use types::ErrorCode;
@@ -28,7 +28,7 @@ fn take_counters(world: &mut Harness) -> EventCounters {
 /// number of committed offsets.
 fn group_counts(world: &Harness) -> (Vec<&'static str>, Vec<&'static str>, u64) {
     let mut counts = GroupCounts::default();
-    world.shard.machine().count(&mut counts);
+    world.shard.machine().add_to_counts(&mut counts);
     let occupied = |states: &std::collections::BTreeMap<&'static str, u64>| {
         states.iter().filter(|(_, count)| **count > 0).map(|(state, _)| *state).collect()
     };
@@ -67,7 +67,7 @@ fn consumer_group_states_and_epoch_bumps_are_counted() {
     world.consumer_heartbeat(&plain_heartbeat("a", 2)).expect("the heartbeat should succeed");
     assert_eq!(group_counts(&world), (vec![], vec!["Reconciling"], 0));
     for member in ["a", "b"] {
-        world.consumer_heartbeat(&plain_heartbeat(member, LEAVE)).expect("the member should leave");
+        world.consumer_heartbeat(&plain_heartbeat(member, LEAVE_EPOCH)).expect("the member should leave");
     }
     assert_eq!(group_counts(&world), (vec![], vec!["Empty"], 0));
     assert_eq!(take_counters(&mut world), EventCounters { consumer_rebalances: 2, ..EventCounters::default() });

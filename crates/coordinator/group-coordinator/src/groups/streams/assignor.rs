@@ -106,7 +106,7 @@ impl<'a> TaskAssignmentPlan<'a> {
 
     /// Returns the key by which members are ranked by load: first the member's own task count, then the number of tasks
     /// per member in its process.
-    fn load(&self, at: usize) -> (usize, usize) {
+    fn load_sort_key(&self, at: usize) -> (usize, usize) {
         let (tasks, members) = self.process_loads.get(self.members[at].process).copied().unwrap_or_default();
         (self.task_counts[at], tasks * 1_000 / members.max(1))
     }
@@ -145,7 +145,7 @@ impl<'a> TaskAssignmentPlan<'a> {
             let rank = |at: &usize| {
                 let member = &self.members[*at];
                 let is_copy = member.previous_tasks.has_passive(task);
-                (!is_copy, Reverse(member.offsets.get(task).copied()), self.load(*at))
+                (!is_copy, Reverse(member.offsets.get(task).copied()), self.load_sort_key(*at))
             };
             let Some(best) = holders.iter().copied().min_by_key(rank) else { return true };
             let is_assigned = quota.try_claim(self.task_counts[best]);
@@ -156,7 +156,7 @@ impl<'a> TaskAssignmentPlan<'a> {
         });
         left.sort();
         for task in left {
-            let least = (0..self.members.len()).min_by_key(|at| self.load(*at));
+            let least = (0..self.members.len()).min_by_key(|at| self.load_sort_key(*at));
             if let Some(at) = least {
                 self.assign_task(at, Role::Active, task);
             }
@@ -193,7 +193,7 @@ impl<'a> TaskAssignmentPlan<'a> {
                 let best = candidates.min_by_key(|at| {
                     let member = &self.members[*at];
                     let shared = holders.iter().map(|other| shared_tag_count(member, &self.members[*other])).max();
-                    (shared, !(had(member) && has_capacity(*at)), self.load(*at))
+                    (shared, !(had(member) && has_capacity(*at)), self.load_sort_key(*at))
                 });
                 let Some(best) = best else { break };
                 quota.try_claim(self.task_counts[best]);

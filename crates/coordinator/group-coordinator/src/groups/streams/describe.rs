@@ -1,13 +1,13 @@
 //! Handles StreamsGroupDescribe (KIP-1071) and application-supplied topology descriptions (KIP-1331).
 
 use super::soft_state::Session;
-use super::tasks::{Task, listed};
+use super::tasks::{Task, group_by_subtopology};
 use super::validate::not_found_error;
 use super::{Member, SoftState, StreamsGroup, Tasks};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::membership::unknown_member;
 use coordinator_core::Effects;
-use protocol::extension::REBALANCE_HISTORY;
+use protocol::extension::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_response as m;
 use protocol::messages::streams_group_topology_description_update_request as update;
 use protocol::messages::streams_group_topology_value as v;
@@ -20,9 +20,9 @@ use types::{ApiError, ErrorCode};
 /// Maximum size of a topology description in bytes. Descriptions are kept in memory.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 18;
 /// Topology description status codes.
-const NOT_REQUESTED: i8 = 0;
-const NOT_STORED: i8 = 1;
-const AVAILABLE: i8 = 3;
+const DESCRIPTION_NOT_REQUESTED: i8 = 0;
+const DESCRIPTION_NOT_STORED: i8 = 1;
+const DESCRIPTION_AVAILABLE: i8 = 3;
 
 /// The optional parts that a StreamsGroupDescribe request asks for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,9 +47,10 @@ impl Groups {
         let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Streams(group, live)) => {
-                let mut described = group.described(id, live, options.topology_description);
+                let mut described = group.to_described_group(id, live, options.topology_description);
                 if options.with_history {
-                    described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
+                    described.unknown_tags =
+                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.history.rebalances_json(id));
                 }
                 described
             }
@@ -116,7 +117,7 @@ fn owned_cow(text: &str) -> Cow<'static, str> {
 }
 
 impl StreamsGroup {
-    fn described(&self, id: &str, live: &SoftState, with_description: bool) -> m::DescribedGroup<'static> {
+    fn to_described_group(&self, id: &str, live: &SoftState, with_description: bool) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let nothing = Tasks::default();
             describe_member(id, member, self.target_assignments.get(id).unwrap_or(&nothing), live.members.get(id))
@@ -131,9 +132,9 @@ impl StreamsGroup {
             members: members.collect(),
             topology_description: description.map(|(_, description)| describe_nodes(description)),
             topology_description_status: match (with_description, &live.description) {
-                (false, _) => NOT_REQUESTED,
-                (true, None) => NOT_STORED,
-                (true, Some(_)) => AVAILABLE,
+                (false, _) => DESCRIPTION_NOT_REQUESTED,
+                (true, None) => DESCRIPTION_NOT_STORED,
+                (true, Some(_)) => DESCRIPTION_AVAILABLE,
             },
             assignor_name: Some(Cow::Borrowed("sticky")),
             ..m::DescribedGroup::default()
@@ -181,7 +182,11 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
     let metadata = &member.metadata;
     let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
     let ids = |tasks: &BTreeSet<Task>| {
-        listed(tasks, |subtopology_id, partitions| m::TaskIds { subtopology_id, partitions, ..m::TaskIds::default() })
+        group_by_subtopology(tasks, |subtopology_id, partitions| m::TaskIds {
+            subtopology_id,
+            partitions,
+            ..m::TaskIds::default()
+        })
     };
     let assignment = |tasks: &Tasks| m::Assignment {
         active_tasks: ids(&tasks.active),

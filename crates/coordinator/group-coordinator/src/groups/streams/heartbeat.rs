@@ -4,8 +4,8 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat, not_found_error};
 use super::{
-    Heartbeat, LEAVE, Member, STATIC_LEAVE_EPOCH, SoftState, State, StepContext, StreamsGroup, Tasks, leave, records,
-    response, target,
+    Heartbeat, LEAVE_EPOCH, Member, STATIC_LEAVE_EPOCH, SoftState, State, StepContext, StreamsGroup, Tasks, leave,
+    records, response, target,
 };
 use crate::ClassicGroup;
 use crate::group_id::GroupId;
@@ -28,8 +28,8 @@ pub(crate) fn heartbeat(
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let result = validate::check(request).and_then(|()| match request.member_epoch {
-        LEAVE | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
+    let result = validate::validate_request_fields(request).and_then(|()| match request.member_epoch {
+        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
         _ => handle_heartbeat(groups, cx, request, effects),
     });
     effects.reply(cx.request_id, result.map(|result| Reply::StreamsHeartbeat(Box::new(result))));
@@ -54,10 +54,10 @@ fn handle_heartbeat(
     }
     let (empty_group, unknown) = (StreamsGroup::default(), SoftState::default());
     let admitted = validate::validate_membership(&empty_group, &unknown, id, request, size_max, &groups.image)?;
-    let group_id = groups.id(id);
+    let group_id = groups.intern_group_id(id);
     let old = groups.groups.insert(GroupId::clone(&group_id), Group::Streams(empty_group, unknown));
     if let Some(Group::Classic(mut classic)) = old {
-        classic.dissolve(effects);
+        classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(&group_id));
     }
     let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) else {
@@ -84,11 +84,12 @@ fn apply_heartbeat(
     }
     let (was_empty, is_known) = (group.is_empty(), live.configured_topology.is_some() && admitted.topology.is_none());
     let new_metadata = updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
-    let has_changed = new_metadata.is_some_and(|new_metadata| describe(group, live, step, id, new_metadata));
+    let has_changed =
+        new_metadata.is_some_and(|new_metadata| persist_member_metadata(group, live, step, id, new_metadata));
     if let Some(topology) = admitted.topology {
         live.description = None;
-        let record = records::topology(&step.id, topology);
-        step.record(group, record);
+        let record = records::topology_record(&step.id, topology);
+        step.apply_and_append(group, record);
     }
     live.configured_topology = Some(admitted.configured_topology);
     record_task_offsets(live, id, request);
@@ -112,12 +113,12 @@ fn apply_heartbeat(
     // If the topology has just become ready, assign tasks without waiting for the assignment interval. Members had no
     // tasks while a required topic was missing.
     } else if is_newly_ready || target::is_time(group, step) {
-        target::update(group, live, step);
+        target::update_target_assignment(group, live, step);
         None
     } else {
         Some("Assignment delayed due to the configured assignment interval.")
     };
-    let has_other_tasks = reconcile(group, live, step, id, validate::owned(request).as_ref())?;
+    let has_other_tasks = reconcile(group, live, step, id, validate::reported_owned_tasks(request).as_ref())?;
     live.extend_session(step, id);
     step.maybe_finish_rebalance(group);
     let send_assignment = request.member_epoch == 0 || has_other_tasks;
@@ -143,11 +144,11 @@ fn replace_static_member(
         records::current_assignment_tombstone(&group_id, old),
         records::target_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
-        records::member(&group_id, new, member.metadata.clone()),
-        records::target(&group_id, new, &had),
-        records::current(&group_id, new, &member),
+        records::member_record(&group_id, new, member.metadata.clone()),
+        records::target_record(&group_id, new, &had),
+        records::current_assignment_record(&group_id, new, &member),
     ];
-    records.into_iter().for_each(|record| step.record(group, record));
+    records.into_iter().for_each(|record| step.apply_and_append(group, record));
     live.members.remove(old);
 }
 
@@ -206,7 +207,7 @@ fn updated_metadata(
 }
 
 /// Persists a member's metadata. Returns whether the change requires a new assignment.
-fn describe(
+fn persist_member_metadata(
     group: &mut StreamsGroup,
     live: &mut SoftState,
     step: &mut StepContext<'_>,
@@ -237,8 +238,8 @@ fn describe(
         Some(_) if must_assign => step.record_rebalance_event(format!("{id}{instance} updated its member metadata")),
         Some(_) => {}
     }
-    let record = records::member(&step.id, id, metadata);
-    step.record(group, record);
+    let record = records::member_record(&step.id, id, metadata);
+    step.apply_and_append(group, record);
     must_assign
 }
 
@@ -261,7 +262,7 @@ fn record_task_offsets(live: &mut SoftState, id: &str, request: &StreamsGroupHea
 /// Bumps the group epoch if the members, topics or assignment settings have changed.
 fn maybe_bump_epoch(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>, must: bool) {
     let Some(topology) = &group.topology else { return };
-    let topics = super::topology::required(topology);
+    let topics = super::topology::required_topics(topology);
     let is_ready = live.configured_topology.as_ref().is_some_and(|configured| configured.problem.is_none());
     let configs = step.config.assignment_configs().into_iter().map(|(key, value)| LastAssignmentConfig {
         key: Cow::Borrowed(key),
@@ -310,8 +311,8 @@ fn reconcile(
     if has_other_tasks && next.metadata.user_endpoint.is_some() {
         live.endpoint_epoch += 1;
     }
-    let record = records::current(&step.id, id, &next);
-    step.record(group, record);
+    let record = records::current_assignment_record(&step.id, id, &next);
+    step.apply_and_append(group, record);
     live.update_revoke_deadline(step, group, id);
     Ok(has_other_tasks)
 }

@@ -39,7 +39,7 @@ pub(super) fn handle_leave_heartbeat(
         leave_temporarily(group, &mut step, member_id);
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove(group, live, &mut step, &leaving, || format!("left: {member_id}"));
+        remove_members(group, live, &mut step, &leaving, || format!("left: {member_id}"));
     }
     let response = StreamsGroupHeartbeatResponse {
         member_id: Cow::Owned(member_id.to_owned()),
@@ -56,17 +56,17 @@ pub(super) fn handle_leave_heartbeat(
 fn leave_temporarily(group: &mut StreamsGroup, step: &mut StepContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let task_epochs = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
-    let absent_member = Member { epoch: STATIC_LEAVE_EPOCH, revoking: Tasks::default(), task_epochs, ..member };
+    let absent_member = Member { epoch: STATIC_LEAVE_EPOCH, revoking_tasks: Tasks::default(), task_epochs, ..member };
     let instance = absent_member.metadata.instance_id.as_deref().unwrap_or_default();
     step.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its tasks stay assigned to it"
     ));
-    let record = records::current(&step.id, id, &absent_member);
-    step.record(group, record);
+    let record = records::current_assignment_record(&step.id, id, &absent_member);
+    step.apply_and_append(group, record);
 }
 
 /// Removes members, releases their tasks and bumps the group epoch.
-pub(super) fn remove(
+pub(super) fn remove_members(
     group: &mut StreamsGroup,
     live: &mut SoftState,
     step: &mut StepContext<'_>,
@@ -86,7 +86,7 @@ pub(super) fn remove(
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.record(group, record);
+            step.apply_and_append(group, record);
         }
         live.members.remove(id);
     }
@@ -97,7 +97,7 @@ pub(super) fn remove(
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // the assignment interval.
         let record = records::target_epoch(&step.id, group.epoch(), 0);
-        step.record(group, record);
+        step.apply_and_append(group, record);
     }
     step.maybe_finish_rebalance(group);
 }

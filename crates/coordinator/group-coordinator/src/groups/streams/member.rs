@@ -1,6 +1,6 @@
 //! A member of a streams group: one thread of an application.
 
-use super::tasks::{Role, Task, Tasks, listed, read};
+use super::tasks::{Role, Task, Tasks, collect_tasks, group_by_subtopology};
 use protocol::messages::streams_group_current_member_assignment_value::{
     StreamsGroupCurrentMemberAssignmentValue, TaskIds,
 };
@@ -55,7 +55,7 @@ pub struct Member {
     /// The assigned tasks.
     pub assigned: Tasks,
     /// The tasks pending revocation.
-    pub revoking: Tasks,
+    pub revoking_tasks: Tasks,
     /// The epoch at which each active task was assigned, including tasks pending revocation.
     pub task_epochs: BTreeMap<Task, i32>,
 }
@@ -68,7 +68,7 @@ impl Default for Member {
             epoch: 0,
             previous_epoch: -1,
             assigned: Tasks::default(),
-            revoking: Tasks::default(),
+            revoking_tasks: Tasks::default(),
             task_epochs: BTreeMap::new(),
         }
     }
@@ -82,13 +82,13 @@ impl Member {
     }
 
     /// Returns the member's process ID. Two threads of one process cannot hold a task's local state at the same time.
-    pub(super) fn process(&self) -> &str {
+    pub(super) fn process_id(&self) -> &str {
         &self.metadata.process_id
     }
 
     /// Returns whether the member owns the task in this role or has yet to revoke it.
     pub(super) fn owns_task(&self, task: &Task, role: Role) -> bool {
-        self.assigned.in_role(role).contains(task) || self.revoking.in_role(role).contains(task)
+        self.assigned.in_role(role).contains(task) || self.revoking_tasks.in_role(role).contains(task)
     }
 
     pub(super) fn advance_to_epoch(&mut self, epoch: i32) {
@@ -100,13 +100,14 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        let tasks = |listed: &[TaskIds<'_>]| read(listed.iter().map(|ids| (&*ids.subtopology_id, &*ids.partitions)));
+        let tasks =
+            |listed: &[TaskIds<'_>]| collect_tasks(listed.iter().map(|ids| (&*ids.subtopology_id, &*ids.partitions)));
         self.assigned = Tasks {
             active: tasks(&value.active_tasks),
             standby: tasks(&value.standby_tasks),
             warmup: tasks(&value.warmup_tasks),
         };
-        self.revoking = Tasks {
+        self.revoking_tasks = Tasks {
             active: tasks(&value.active_tasks_pending_revocation),
             standby: tasks(&value.standby_tasks_pending_revocation),
             warmup: tasks(&value.warmup_tasks_pending_revocation),
@@ -115,10 +116,10 @@ impl Member {
         self.task_epochs = task_epochs(active, value.member_epoch);
     }
 
-    pub(super) fn current(&self) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
+    pub(super) fn to_assignment_record_value(&self) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
         let active = |tasks: &BTreeSet<Task>| {
             let mut epochs = tasks.iter().map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
-            listed(tasks, |subtopology_id, partitions| TaskIds {
+            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
                 assignment_epochs: Some(epochs.by_ref().take(partitions.len()).collect()),
                 subtopology_id,
                 partitions,
@@ -126,7 +127,11 @@ impl Member {
             })
         };
         let copies = |tasks: &BTreeSet<Task>| {
-            listed(tasks, |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..TaskIds::default() })
+            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+                subtopology_id,
+                partitions,
+                ..TaskIds::default()
+            })
         };
         StreamsGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
@@ -135,9 +140,9 @@ impl Member {
             active_tasks: active(&self.assigned.active),
             standby_tasks: copies(&self.assigned.standby),
             warmup_tasks: copies(&self.assigned.warmup),
-            active_tasks_pending_revocation: active(&self.revoking.active),
-            standby_tasks_pending_revocation: copies(&self.revoking.standby),
-            warmup_tasks_pending_revocation: copies(&self.revoking.warmup),
+            active_tasks_pending_revocation: active(&self.revoking_tasks.active),
+            standby_tasks_pending_revocation: copies(&self.revoking_tasks.standby),
+            warmup_tasks_pending_revocation: copies(&self.revoking_tasks.warmup),
             ..StreamsGroupCurrentMemberAssignmentValue::default()
         }
     }

@@ -36,7 +36,7 @@ impl Reconciliation<'_> {
     pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
             MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
-            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.revoking) => Ok(member.clone()),
+            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.revoking_tasks) => Ok(member.clone()),
             MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => Err(ApiError::new(
                 ErrorCode::FencedMemberEpoch,
                 "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
@@ -56,15 +56,15 @@ impl Reconciliation<'_> {
     /// Returns whether another member prevents this one from taking the task in this role.
     fn is_owned_by_other(&self, task: &Task, role: Role, process: &str) -> bool {
         self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
-            let is_same_process = other.process() == process;
+            let is_same_process = other.process_id() == process;
             (other.owns_task(task, Role::Active) && (role == Role::Active || is_same_process))
                 || (is_same_process && Role::PASSIVE.iter().any(|role| other.owns_task(task, *role)))
         })
     }
 
     fn move_toward_target(&self, member: &Member) -> Member {
-        let (has, process) = (&member.assigned, member.process());
-        let mut next = Member { assigned: Tasks::default(), revoking: Tasks::default(), ..member.clone() };
+        let (has, process) = (&member.assigned, member.process_id());
+        let mut next = Member { assigned: Tasks::default(), revoking_tasks: Tasks::default(), ..member.clone() };
         let (mut free, mut waits) = (Tasks::default(), false);
         for task in &self.target.active {
             if has.active.contains(task) {
@@ -88,7 +88,7 @@ impl Reconciliation<'_> {
                 }
             }
         }
-        next.revoking.active = has.active.difference(&self.target.active).cloned().collect();
+        next.revoking_tasks.active = has.active.difference(&self.target.active).cloned().collect();
         // A standby or warmup task that is to become active keeps running until it can be promoted.
         let mut promoted = Tasks::default();
         for role in Role::PASSIVE {
@@ -96,23 +96,23 @@ impl Reconciliation<'_> {
                 if self.target.active.contains(task) {
                     promoted.in_role_mut(role).insert(task.clone());
                 } else if !self.target.has_passive(task) {
-                    next.revoking.in_role_mut(role).insert(task.clone());
+                    next.revoking_tasks.in_role_mut(role).insert(task.clone());
                 }
             }
         }
-        if self.still_owns_any_of(&next.revoking) {
+        if self.still_owns_any_of(&next.revoking_tasks) {
             next.state = MemberState::UnrevokedTasks;
             next.retain_passive_tasks(promoted, &Tasks::default());
-            next.date(member, member.epoch);
+            next.stamp_assignment_epochs(member, member.epoch);
             return next;
         }
-        next.revoking = Tasks::default();
+        next.revoking_tasks = Tasks::default();
         next.retain_passive_tasks(promoted, &free);
         for role in Role::ALL {
             next.assigned.in_role_mut(role).append(free.in_role_mut(role));
         }
         next.state = if waits { MemberState::UnreleasedTasks } else { MemberState::Stable };
-        next.date(member, self.group.target_epoch());
+        next.stamp_assignment_epochs(member, self.group.target_epoch());
         next
     }
 }
@@ -129,10 +129,10 @@ impl Member {
 
     /// Moves the member to `epoch` and records the assignment epoch of each active task. A task that was already active
     /// in `before` keeps its assignment epoch, and any other task gets `epoch`.
-    fn date(&mut self, before: &Member, epoch: i32) {
+    fn stamp_assignment_epochs(&mut self, before: &Member, epoch: i32) {
         self.advance_to_epoch(epoch);
         let since = |task: &Task| before.task_epochs.get(task).filter(|_| before.assigned.active.contains(task));
-        let tasks = self.assigned.active.iter().chain(&self.revoking.active);
+        let tasks = self.assigned.active.iter().chain(&self.revoking_tasks.active);
         self.task_epochs = tasks.map(|task| (task.clone(), since(task).copied().unwrap_or(epoch))).collect();
     }
 }

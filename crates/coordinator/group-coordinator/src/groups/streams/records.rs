@@ -1,7 +1,7 @@
 //! The records of a streams group.
 
-use super::tasks::{Task, listed, read};
-use super::{LEAVE, Member, SoftState, StreamsGroup, Tasks};
+use super::tasks::{Task, collect_tasks, group_by_subtopology};
+use super::{LEAVE_EPOCH, Member, SoftState, StreamsGroup, Tasks};
 use crate::groups::Group;
 use crate::groups::step::ReplayableGroup;
 use crate::record::{Record, keys};
@@ -19,7 +19,7 @@ keys! {
 }
 
 /// Returns the record for a member's metadata.
-pub(super) fn member(
+pub(super) fn member_record(
     group: &str,
     id: &str,
     metadata: m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>,
@@ -32,7 +32,10 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 }
 
 /// Returns the record that stores the group epoch and the group's metadata from the time when that epoch began.
-pub(super) fn epoch(group: &str, head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>) -> Record {
+pub(super) fn epoch_record(
+    group: &str,
+    head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>,
+) -> Record {
     Record::Streams(epoch_key(group), Some(head))
 }
 
@@ -41,7 +44,7 @@ pub(super) fn epoch_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for the application's topology.
-pub(super) fn topology(
+pub(super) fn topology_record(
     group: &str,
     topology: m::streams_group_topology_value::StreamsGroupTopologyValue<'static>,
 ) -> Record {
@@ -67,9 +70,13 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for a member's target assignment.
-pub(super) fn target(group: &str, member: &str, target: &Tasks) -> Record {
+pub(super) fn target_record(group: &str, member: &str, target: &Tasks) -> Record {
     let ids = |tasks: &BTreeSet<Task>| {
-        listed(tasks, |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..TaskIds::default() })
+        group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+            subtopology_id,
+            partitions,
+            ..TaskIds::default()
+        })
     };
     let value = m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue {
         active_tasks: ids(&target.active),
@@ -85,8 +92,8 @@ pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
 }
 
 /// Returns the record for a member's current assignment.
-pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
-    Record::StreamsCurrent(current_key(group, id), Some(member.current()))
+pub(super) fn current_assignment_record(group: &str, id: &str, member: &Member) -> Record {
+    Record::StreamsCurrent(current_key(group, id), Some(member.to_assignment_record_value()))
 }
 
 pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -119,8 +126,9 @@ impl ReplayableGroup for StreamsGroup {
                 (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
             }
             Record::StreamsTargetMember(key, Some(value)) => {
-                let tasks =
-                    |ids: &[TaskIds<'_>]| read(ids.iter().map(|entry| (&*entry.subtopology_id, &*entry.partitions)));
+                let tasks = |ids: &[TaskIds<'_>]| {
+                    collect_tasks(ids.iter().map(|entry| (&*entry.subtopology_id, &*entry.partitions)))
+                };
                 let target = Tasks {
                     active: tasks(&value.active_tasks),
                     standby: tasks(&value.standby_tasks),
@@ -135,7 +143,7 @@ impl ReplayableGroup for StreamsGroup {
             Record::StreamsCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
                     let metadata = std::mem::take(&mut member.metadata);
-                    *member = Member { metadata, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
+                    *member = Member { metadata, epoch: LEAVE_EPOCH, previous_epoch: LEAVE_EPOCH, ..Member::default() };
                 }
             }
             // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to

@@ -1,6 +1,6 @@
 //! Builds the StreamsGroupHeartbeat response.
 
-use super::tasks::{Task, listed};
+use super::tasks::{Task, group_by_subtopology};
 use super::topology::ConfiguredTopology;
 use super::{Member, SoftState, StepContext, StreamsGroup};
 use crate::groups::RequestContext;
@@ -52,7 +52,11 @@ pub(super) fn build(
     let member = &group.members()[&*request.member_id];
     let tasks = |tasks: &BTreeSet<Task>| {
         send_assignment.then(|| {
-            listed(tasks, |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..TaskIds::default() })
+            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+                subtopology_id,
+                partitions,
+                ..TaskIds::default()
+            })
         })
     };
     let knows_endpoints = request.endpoint_information_epoch == live.endpoint_epoch;
@@ -62,13 +66,13 @@ pub(super) fn build(
         heartbeat_interval_ms: step.config.heartbeat_interval_ms,
         task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
         acceptable_recovery_lag: if cx.version >= DESCRIPTION_MIN_VERSION { ACCEPTABLE_RECOVERY_LAG } else { -1 },
-        status: Some(status(group, live, step, cx, member, delay)),
+        status: Some(collect_statuses(group, live, step, cx, member, delay)),
         active_tasks: tasks(&member.assigned.active),
         standby_tasks: tasks(&member.assigned.standby),
         warmup_tasks: tasks(&member.assigned.warmup),
         topology_description_required: cx.version >= DESCRIPTION_MIN_VERSION && should_request_description(live, step),
         endpoint_information_epoch: live.endpoint_epoch,
-        partitions_by_user_endpoint: (!knows_endpoints).then(|| endpoints(group, live)),
+        partitions_by_user_endpoint: (!knows_endpoints).then(|| partitions_by_endpoint(group, live)),
         ..StreamsGroupHeartbeatResponse::default()
     };
     let topics_to_create =
@@ -78,14 +82,14 @@ pub(super) fn build(
 
 /// Returns whether to request the topology description from this member. Only one member is asked at a time.
 fn should_request_description(live: &mut SoftState, step: &StepContext<'_>) -> bool {
-    if live.description.is_some() || live.description_deadline.is_some_and(|until| step.now.mono < until) {
+    if live.description.is_some() || live.description_deadline.is_some_and(|until| step.now.monotonic < until) {
         return false;
     }
     live.description_deadline = Some(step.deadline_in_ms(DESCRIPTION_TIMEOUT_MS));
     true
 }
 
-fn status(
+fn collect_statuses(
     group: &StreamsGroup,
     live: &SoftState,
     step: &StepContext<'_>,
@@ -128,7 +132,7 @@ fn status(
 }
 
 /// Returns the partitions served by each member's endpoint, for interactive queries.
-fn endpoints(group: &StreamsGroup, live: &SoftState) -> Vec<EndpointToPartitions<'static>> {
+fn partitions_by_endpoint(group: &StreamsGroup, live: &SoftState) -> Vec<EndpointToPartitions<'static>> {
     let configured = live.configured_topology.as_deref();
     let members = group.members().values().filter_map(|member| {
         let endpoint = member.metadata.user_endpoint.as_ref()?;
@@ -139,8 +143,8 @@ fn endpoints(group: &StreamsGroup, live: &SoftState) -> Vec<EndpointToPartitions
                 port: endpoint.port,
                 ..Endpoint::default()
             },
-            active_partitions: partitions(configured, &member.assigned.active),
-            standby_partitions: partitions(configured, &copies),
+            active_partitions: input_partitions(configured, &member.assigned.active),
+            standby_partitions: input_partitions(configured, &copies),
             ..EndpointToPartitions::default()
         })
     });
@@ -148,7 +152,7 @@ fn endpoints(group: &StreamsGroup, live: &SoftState) -> Vec<EndpointToPartitions
 }
 
 /// Returns the partitions that the tasks consume. Task N consumes partition N of each input topic that has one.
-fn partitions(configured: Option<&ConfiguredTopology>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
+fn input_partitions(configured: Option<&ConfiguredTopology>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (subtopology, partition) in tasks {
         let runnable = configured.and_then(|configured| configured.subtopologies.get(subtopology));

@@ -121,31 +121,31 @@ pub(crate) fn on_loaded(group: &StreamsGroup, live: &mut SoftState, step: &mut S
         live.update_revoke_deadline(step, group, id);
     }
     if !group.is_empty() {
-        step.rebalance_history.assigned(&step.id, group.owners());
+        step.rebalance_history.record_assignment(&step.id, group.owners());
     }
 }
 
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
     let Some((group, live, mut step)) = groups.streams_context(id, now, effects) else { return };
-    let (timed_out, late) = live.expired_members(group, now.mono);
+    let (timed_out, late) = live.expired_members(group, now.monotonic);
     let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    leave::remove(group, live, &mut step, &timed_out, || {
+    leave::remove_members(group, live, &mut step, &timed_out, || {
         format!("removed members whose sessions timed out: {}", names(&timed_out))
     });
-    leave::remove(group, live, &mut step, &late, || {
+    leave::remove_members(group, live, &mut step, &late, || {
         format!("removed members that did not revoke their tasks within the rebalance timeout: {}", names(&late))
     });
-    if live.initial_delay_end.is_some_and(|at| at <= now.mono) {
+    if live.initial_delay_end.is_some_and(|at| at <= now.monotonic) {
         live.initial_delay_end = None;
         // A metadata change discards the resolved topology, so the set of tasks is unknown. In that case, skip the
         // assignment here: the next heartbeat resolves the topology and assigns the tasks.
         if !group.is_empty() && live.configured_topology.is_some() {
-            target::update(group, live, &mut step);
+            target::update_target_assignment(group, live, &mut step);
         }
     }
     for session in live.members.values_mut() {
-        session.revoke_deadline = session.revoke_deadline.filter(|(at, _)| *at > now.mono);
+        session.revoke_deadline = session.revoke_deadline.filter(|(at, _)| *at > now.monotonic);
     }
     if let Some(at) = live.next_deadline() {
         step.set_timer(at);

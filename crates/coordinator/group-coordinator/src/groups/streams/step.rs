@@ -2,7 +2,7 @@
 
 use super::configs::Config;
 use super::{State, StreamsGroup, records, topology};
-use crate::rebalance_history::Owners;
+use crate::rebalance_history::PartitionOwners;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ impl StepContext<'_> {
     /// Bumps the group epoch and stores `head` as the metadata of the new epoch.
     pub(super) fn bump_streams_epoch(&mut self, group: &mut StreamsGroup, head: StreamsGroupMetadataValue<'static>) {
         let head = StreamsGroupMetadataValue { epoch: group.epoch().saturating_add(1), ..head };
-        let record = records::epoch(&self.id, head);
-        self.record(group, record);
+        let record = records::epoch_record(&self.id, head);
+        self.apply_and_append(group, record);
         self.event_counters.streams_rebalances += 1;
     }
 
     /// Closes the current rebalance history entry once the group is stable or empty.
     pub(super) fn maybe_finish_rebalance(&mut self, group: &StreamsGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
-            self.rebalance_history.assigned(&self.id, group.owners());
+            self.rebalance_history.record_assignment(&self.id, group.owners());
             self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
         }
     }
@@ -30,8 +30,8 @@ impl StepContext<'_> {
 impl StreamsGroup {
     /// Returns the owner of each active task, for the rebalance history. The subtopology ID takes the place of the
     /// topic name.
-    pub(super) fn owners(&self) -> Owners {
-        let mut owners = Owners::new();
+    pub(super) fn owners(&self) -> PartitionOwners {
+        let mut owners = PartitionOwners::new();
         for (id, member) in &self.members {
             let id: Arc<str> = id.as_str().into();
             owners.extend(member.assigned.active.iter().map(|task| (task.clone(), Arc::clone(&id))));
@@ -40,8 +40,8 @@ impl StreamsGroup {
     }
 
     /// Returns the member that consumes each input partition. Task N consumes partition N.
-    pub(crate) fn input_partition_owners(&self) -> Owners {
-        let mut owners = Owners::new();
+    pub(crate) fn input_partition_owners(&self) -> PartitionOwners {
+        let mut owners = PartitionOwners::new();
         let tasks = self.owners();
         for sub in self.topology.iter().flat_map(|topology| &topology.subtopologies) {
             for topic in topology::subtopology_inputs(sub).map(Arc::<str>::from) {

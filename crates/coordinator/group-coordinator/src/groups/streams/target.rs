@@ -13,21 +13,21 @@ pub(super) fn is_time(group: &StreamsGroup, step: &StepContext<'_>) -> bool {
 }
 
 /// Computes the target assignment for the group epoch. While the topology is not ready, all targets are empty.
-pub(super) fn update(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>) {
-    let mut targets = compute(group, live, step);
+pub(super) fn update_target_assignment(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>) {
+    let mut targets = compute_target_tasks(group, live, step);
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         let target = targets.remove(&id).unwrap_or_default();
         if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target(&step.id, &id, &target);
-            step.record(group, record);
+            let record = records::target_record(&step.id, &id, &target);
+            step.apply_and_append(group, record);
         }
     }
     let record = records::target_epoch(&step.id, group.epoch(), step.now.wall.0);
-    step.record(group, record);
+    step.apply_and_append(group, record);
 }
 
-fn compute(group: &StreamsGroup, live: &SoftState, step: &StepContext<'_>) -> BTreeMap<String, Tasks> {
+fn compute_target_tasks(group: &StreamsGroup, live: &SoftState, step: &StepContext<'_>) -> BTreeMap<String, Tasks> {
     let runnable = live.configured_topology.iter().flat_map(|configured| &configured.subtopologies);
     let subtopologies =
         runnable.map(|(id, sub)| Subtopology { id: id.clone(), tasks: sub.tasks, has_state: sub.has_state });
@@ -43,7 +43,7 @@ fn compute(group: &StreamsGroup, live: &SoftState, step: &StepContext<'_>) -> BT
         .collect();
     let members = group.members.iter().zip(&tags).map(|((id, member), tags)| MemberSpec {
         id,
-        process: member.process(),
+        process: member.process_id(),
         previous_tasks: group.target_assignments.get(id).unwrap_or(&nothing),
         offsets: &live.members.get(id).unwrap_or(&no_session).offsets,
         tags,

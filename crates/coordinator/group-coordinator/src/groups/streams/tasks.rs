@@ -79,7 +79,7 @@ impl Tasks {
 }
 
 /// Collects tasks from a message's (subtopology, partitions) list.
-pub(super) fn read<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeSet<Task> {
+pub(super) fn collect_tasks<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for (subtopology, partitions) in listed {
         let subtopology: Arc<str> = subtopology.into();
@@ -89,7 +89,7 @@ pub(super) fn read<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BT
 }
 
 /// Groups tasks into a message's list, calling `build` with each subtopology and its partitions.
-pub(super) fn listed<'a, T>(
+pub(super) fn group_by_subtopology<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     mut build: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,
 ) -> Vec<T> {

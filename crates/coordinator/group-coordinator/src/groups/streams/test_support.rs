@@ -57,7 +57,11 @@ pub(crate) fn plain_heartbeat(member: &str, member_epoch: i32) -> m::StreamsGrou
 }
 
 /// Builds a heartbeat that reports active tasks, written as `0:0,1;1:0` or empty for none.
-pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
+pub(crate) fn heartbeat_with_active_tasks(
+    member: &str,
+    epoch: i32,
+    active: &str,
+) -> m::StreamsGroupHeartbeatRequest<'static> {
     let tasks = active.split(';').filter(|entry| !entry.is_empty()).map(|entry| {
         let (subtopology, partitions) = entry.split_once(':').expect("the entry should be subtopology:partitions");
         m::TaskIds {
@@ -84,7 +88,7 @@ pub(crate) fn no_delay_settings() -> Settings {
 
 impl Harness {
     /// Sends a StreamsGroupHeartbeat. Returns the response and the topics to create.
-    pub(crate) fn streams(
+    pub(crate) fn streams_heartbeat(
         &mut self,
         request: &m::StreamsGroupHeartbeatRequest<'_>,
     ) -> Result<(StreamsGroupHeartbeatResponse<'static>, Vec<(String, i32)>), ApiError> {
@@ -102,7 +106,7 @@ impl Harness {
 
     /// Sends a heartbeat and summarizes the response: the epoch, the active tasks if present, and the status codes.
     pub(crate) fn heartbeat_summary(&mut self, request: &m::StreamsGroupHeartbeatRequest<'_>) -> String {
-        let response = match self.streams(request) {
+        let response = match self.streams_heartbeat(request) {
             Ok((response, _)) => response,
             Err(error) => return format!("{:?}", error.code),
         };

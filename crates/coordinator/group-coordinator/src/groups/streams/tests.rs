@@ -1,12 +1,12 @@
 //! Tests of the streams protocol. The request sequences were recorded from Kafka Streams 4.4.0 against Apache Kafka
 //! 4.4.0 (2026-12-18). The expected responses are Kafka's unless a comment says otherwise.
 
-use super::test_support::{has, join_heartbeat, no_delay_settings, plain_heartbeat, topic};
+use super::test_support::{heartbeat_with_active_tasks, join_heartbeat, no_delay_settings, plain_heartbeat, topic};
 use super::{MemberState, State, StreamsGroup, records};
 use crate::groups::consumer::TopicHashes;
 use crate::groups::consumer::test_support::{add_topic, image};
 use crate::groups::step::ReplayableGroup;
-use crate::testing::{Harness, code, join_request};
+use crate::testing::{Harness, join_request, to_error_code};
 use crate::{Group, Record, Settings};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_heartbeat_request as m;
@@ -15,7 +15,7 @@ use types::{ErrorCode, Uuid};
 const VECTORS: &str = include_str!("../../../testdata/kafka-streams.txt");
 
 /// Returns an image with all word count topics, two partitions each.
-fn ready() -> MetadataImage {
+fn word_count_image() -> MetadataImage {
     image(&[("text", 2), ("by-word", 2), ("counts", 2)])
 }
 
@@ -47,9 +47,9 @@ fn record_types_since(world: &Harness, mark: usize) -> String {
 /// delay's timer computed an assignment with no tasks. The group then stayed stable without any tasks.
 #[test]
 fn metadata_change_during_initial_delay_defers_assignment_to_next_heartbeat() {
-    let source = ready().topics().by_name("text").unwrap().id();
-    let mut world = Harness::with_image(Settings::default(), ready());
-    world.streams(&join_heartbeat("a", "p")).unwrap();
+    let source = word_count_image().topics().by_name("text").unwrap().id();
+    let mut world = Harness::with_image(Settings::default(), word_count_image());
+    world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap();
     world.publish_metadata(|_| {}, &[source]);
     world.advance_ms(3_000);
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 1)), "2 [0:0,1;1:0,1] ");
@@ -64,7 +64,7 @@ fn metadata_change_during_initial_delay_defers_assignment_to_next_heartbeat() {
 #[test]
 fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     let mut world = Harness::with_image(Settings::default(), image(&[("text", 2)]));
-    let (response, missing) = world.streams(&join_heartbeat("a", "p")).unwrap();
+    let (response, missing) = world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap();
     let statuses =
         |response: &protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse<'_>| {
             let all = response.status.iter().flatten();
@@ -85,7 +85,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     let mark = world.log.len();
     world.advance_ms(3_000);
     assert_eq!(record_types_since(&world, mark), "its-target target");
-    let (response, _) = world.streams(&plain_heartbeat("a", 1)).unwrap();
+    let (response, _) = world.streams_heartbeat(&plain_heartbeat("a", 1)).unwrap();
     assert_eq!((response.member_epoch, statuses(&response)), (2, vec![missing_status]));
     assert_eq!(group(&world).state(), State::NotReady);
     let ids = [Uuid(7), Uuid(8)];
@@ -101,7 +101,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "3 [0:0,1;1:0,1] ");
     assert_eq!(record_types_since(&world, mark), "epoch its-target target current");
     assert_eq!(group(&world).state(), State::Stable);
-    assert_eq!(world.heartbeat_summary(&has("a", 3, "0:1,0;1:1,0")), "3 [-] ");
+    assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 3, "0:1,0;1:1,0")), "3 [-] ");
 }
 
 /// Expects the behavior observed in Kafka: the response has status code 1 (MISSING_SOURCE_TOPICS) and lists the missing
@@ -109,7 +109,7 @@ fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
 #[test]
 fn missing_source_topic_is_reported() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[]));
-    let (response, missing) = world.streams(&join_heartbeat("a", "p")).unwrap();
+    let (response, missing) = world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap();
     let status = &response.status.as_ref().unwrap()[0];
     assert_eq!((status.status_code, &*status.status_detail), (1, "Source topics text are missing."));
     assert_eq!((response.member_epoch, missing.len()), (2, 0));
@@ -119,13 +119,13 @@ fn missing_source_topic_is_reported() {
 /// first member keeps its old epoch until it has revoked the tasks that move.
 #[test]
 fn task_moves_only_after_revocation() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     assert_eq!(world.heartbeat_summary(&join_heartbeat("a", "p")), "2 [0:0,1;1:0,1] ");
     assert_eq!(world.heartbeat_summary(&join_heartbeat("b", "q")), "3 [] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "2 [0:0;1:0] ");
     assert_eq!(group(&world).members()["a"].state, MemberState::UnrevokedTasks);
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [-] ", "the tasks should still belong to a");
-    assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0;1:0")), "3 [-] ");
+    assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0")), "3 [-] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
     assert_eq!(group(&world).state(), State::Stable);
 }
@@ -134,11 +134,11 @@ fn task_moves_only_after_revocation() {
 /// member then receives all tasks in its next heartbeat response.
 #[test]
 fn tasks_are_reassigned_when_their_member_times_out() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.advance_ms(20_000);
     world.heartbeat_summary(&join_heartbeat("b", "q"));
-    world.heartbeat_summary(&has("a", 2, "0:0;1:0"));
+    world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0"));
     world.advance_ms(30_000);
     world.heartbeat_summary(&plain_heartbeat("a", 3));
     let mark = world.log.len();
@@ -152,15 +152,15 @@ fn tasks_are_reassigned_when_their_member_times_out() {
 /// accepts the change once the group is empty, whereas Kafka still rejects it and requires the group to be deleted.
 #[test]
 fn topology_change_is_rejected_while_group_has_members() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     let mut changed = join_heartbeat("b", "q");
     let topology = changed.topology.as_mut().unwrap();
     topology.subtopologies[1].state_changelog_topics.push(topic("sums", 0));
-    let error = world.streams(&changed).unwrap_err();
+    let error = world.streams_heartbeat(&changed).unwrap_err();
     assert_eq!((error.code, &*error.message), (ErrorCode::InvalidRequest, "Topology updates are not supported yet."));
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", -1)), "-1 [-] ");
-    let (response, missing) = world.streams(&changed).unwrap();
+    let (response, missing) = world.streams_heartbeat(&changed).unwrap();
     assert_eq!((response.member_epoch, missing), (4, vec![("sums".to_owned(), 2)]));
 }
 
@@ -168,7 +168,7 @@ fn topology_change_is_rejected_while_group_has_members() {
 /// the target assignment's timestamp.
 #[test]
 fn group_can_be_deleted_after_its_last_member_leaves() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
     let mark = world.log.len();
@@ -182,22 +182,22 @@ fn group_can_be_deleted_after_its_last_member_leaves() {
 
 #[test]
 fn wrong_member_epoch_is_fenced() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 9)), "FencedMemberEpoch");
     world.heartbeat_summary(&plain_heartbeat("a", 2));
-    world.heartbeat_summary(&has("a", 2, "0:0;1:0"));
+    world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0"));
     // Simulate a retry after a lost response. A heartbeat with the previous epoch is accepted only if all tasks that it
     // reports are in the member's current assignment.
-    assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0;1:0")), "3 [-] ");
-    assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0,1;1:0")), "FencedMemberEpoch");
+    assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0")), "3 [-] ");
+    assert_eq!(world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0,1;1:0")), "FencedMemberEpoch");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("nobody", 3)), "UnknownMemberId");
 }
 
 #[test]
 fn member_that_does_not_revoke_in_time_is_fenced() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
     world.heartbeat_summary(&plain_heartbeat("a", 2));
@@ -211,7 +211,7 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
 
 #[test]
 fn static_member_regains_its_tasks_after_temporary_leave() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     let fixed = |member: &str| m::StreamsGroupHeartbeatRequest {
         instance_id: Some("one".into()),
         ..join_heartbeat(member, "p")
@@ -227,7 +227,7 @@ fn static_member_regains_its_tasks_after_temporary_leave() {
 
 #[test]
 fn shutdown_request_is_reported_until_group_is_empty() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
     let fatal = m::StreamsGroupHeartbeatRequest { shutdown_application: true, ..plain_heartbeat("b", -1) };
@@ -239,10 +239,10 @@ fn shutdown_request_is_reported_until_group_is_empty() {
 
 #[test]
 fn endpoint_partitions_are_sent_only_when_changed() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     let endpoint = Some(m::Endpoint { host: "h".into(), port: 7, ..m::Endpoint::default() });
     let (response, _) = world
-        .streams(&m::StreamsGroupHeartbeatRequest { user_endpoint: endpoint, ..join_heartbeat("a", "p") })
+        .streams_heartbeat(&m::StreamsGroupHeartbeatRequest { user_endpoint: endpoint, ..join_heartbeat("a", "p") })
         .unwrap();
     let endpoints = response.partitions_by_user_endpoint.expect("a new member should receive the endpoints");
     let topics: Vec<_> =
@@ -252,19 +252,19 @@ fn endpoint_partitions_are_sent_only_when_changed() {
         endpoint_information_epoch: response.endpoint_information_epoch,
         ..plain_heartbeat("a", 2)
     };
-    assert_eq!(world.streams(&known).unwrap().0.partitions_by_user_endpoint, None);
+    assert_eq!(world.streams_heartbeat(&known).unwrap().0.partitions_by_user_endpoint, None);
 }
 
 #[test]
 fn group_configs_override_broker_defaults() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
-    world.heartbeat_summary(&has("a", 2, "0:0;1:0"));
+    world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0"));
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
     world.set_config(32, "g", "streams.num.standby.replicas", "9");
     world.set_config(32, "g", "streams.heartbeat.interval.ms", "7000");
-    let (response, _) = world.streams(&plain_heartbeat("a", 3)).unwrap();
+    let (response, _) = world.streams_heartbeat(&plain_heartbeat("a", 3)).unwrap();
     let standbys = response.standby_tasks.expect("the response should include the new standby tasks");
     assert_eq!((response.heartbeat_interval_ms, response.member_epoch), (7_000, 4));
     // Only stateful tasks get standbys, and a standby must be in a different process from its active task. With two
@@ -275,10 +275,10 @@ fn group_configs_override_broker_defaults() {
 #[test]
 fn topology_description_is_requested_until_stored() {
     use protocol::messages::streams_group_topology_description_update_request as d;
-    let mut world = Harness::with_image(no_delay_settings(), ready());
-    assert!(world.streams(&join_heartbeat("a", "p")).unwrap().0.topology_description_required);
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
+    assert!(world.streams_heartbeat(&join_heartbeat("a", "p")).unwrap().0.topology_description_required);
     assert!(
-        !world.streams(&join_heartbeat("b", "q")).unwrap().0.topology_description_required,
+        !world.streams_heartbeat(&join_heartbeat("b", "q")).unwrap().0.topology_description_required,
         "only one member should be asked for the description"
     );
     let described = |world: &mut Harness| {
@@ -311,16 +311,16 @@ fn topology_description_is_requested_until_stored() {
     assert_eq!(described.topology_description.unwrap().subtopologies[0].nodes[0].name, "KSTREAM-SOURCE-0000000000");
     world.advance_ms(60_000);
     assert!(
-        !world.streams(&join_heartbeat("c", "p")).unwrap().0.topology_description_required,
+        !world.streams_heartbeat(&join_heartbeat("c", "p")).unwrap().0.topology_description_required,
         "a stored description should not be requested again"
     );
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
-    type Change = fn(&mut m::StreamsGroupHeartbeatRequest<'static>);
-    let changes: [(&str, Change); 9] = [
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
+    type RequestMutation = fn(&mut m::StreamsGroupHeartbeatRequest<'static>);
+    let changes: [(&str, RequestMutation); 9] = [
         ("MemberId can't be empty.", |request| request.member_id = " ".into()),
         ("GroupId can't be empty.", |request| request.group_id = "".into()),
         ("RebalanceTimeoutMs must be provided in first request.", |request| request.rebalance_timeout_ms = -1),
@@ -340,24 +340,24 @@ fn invalid_heartbeats_are_rejected() {
     for (reason, change) in changes {
         let mut request = join_heartbeat("a", "p");
         change(&mut request);
-        assert_eq!(world.streams(&request).unwrap_err().message, reason);
+        assert_eq!(world.streams_heartbeat(&request).unwrap_err().message, reason);
     }
     assert!(
         world.log.is_empty() && world.shard.machine().group("g").is_none(),
         "a rejected heartbeat should change nothing"
     );
     world.heartbeat_summary(&join_heartbeat("a", "p"));
-    let foreign = world.streams(&has("a", 2, "7:0")).unwrap_err();
+    let foreign = world.streams_heartbeat(&heartbeat_with_active_tasks("a", 2, "7:0")).unwrap_err();
     assert_eq!(foreign.message, "Subtopology 7 does not exist in the topology.");
 }
 
 #[test]
 fn requests_for_another_group_type_are_rejected() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     let ticket = world.join(&join_request("of-another-group"));
     let rejected = world.join_response(ticket);
-    assert_eq!((code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
+    assert_eq!((to_error_code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
     assert_eq!(
         world.consumer_heartbeat(&crate::testing::join_heartbeat("c")).unwrap_err().code,
         ErrorCode::GroupIdNotFound
@@ -365,7 +365,7 @@ fn requests_for_another_group_type_are_rejected() {
     let ticket = world.join(&crate::testing::TestJoin { group: "classic", ..join_request("") });
     world.join_response(ticket);
     let request = m::StreamsGroupHeartbeatRequest { group_id: "classic".into(), ..plain_heartbeat("a", 2) };
-    assert_eq!(world.streams(&request).unwrap_err().message, "Group classic is not a streams group.");
+    assert_eq!(world.streams_heartbeat(&request).unwrap_err().message, "Group classic is not a streams group.");
 }
 
 /// Regression test: a Kafka Streams application failed at startup if a streams group with its name had existed before.
@@ -375,9 +375,9 @@ fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
         Harness::with_image(no_delay_settings(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
-    world.streams(&plain_heartbeat("a", super::LEAVE)).expect("the member should leave");
+    world.streams_heartbeat(&plain_heartbeat("a", super::LEAVE_EPOCH)).expect("the member should leave");
     let unknown_member = world.join(&join_request("stranger"));
-    assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
+    assert_eq!(to_error_code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     world.join_new(&join_request(""));
     world.reload();
     assert!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))));
@@ -403,7 +403,7 @@ fn member_with_stale_epoch_can_commit_only_for_tasks_it_still_owns() {
     );
     assert_eq!(world.commit_offset_v(8, "a", 2, 0, 5), ErrorCode::UnsupportedVersion);
     world.heartbeat_summary(&reads_t("b", "q"));
-    world.heartbeat_summary(&has("a", 2, "0:0"));
+    world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0"));
     assert_eq!(
         world.commit_offset("a", 2, 0, 6),
         ErrorCode::None,
@@ -422,10 +422,10 @@ fn member_with_stale_epoch_can_commit_only_for_tasks_it_still_owns() {
 
 #[test]
 fn group_is_fully_restored_from_its_log() {
-    let mut world = Harness::with_image(no_delay_settings(), ready());
+    let mut world = Harness::with_image(no_delay_settings(), word_count_image());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.heartbeat_summary(&join_heartbeat("b", "q"));
-    world.heartbeat_summary(&has("a", 2, "0:0;1:0"));
+    world.heartbeat_summary(&heartbeat_with_active_tasks("a", 2, "0:0;1:0"));
     let before = group(&world).clone();
     world.reload();
     assert_eq!(group(&world), &before);
@@ -434,7 +434,7 @@ fn group_is_fully_restored_from_its_log() {
     assert_eq!(group(&world).state(), State::Empty, "sessions should restart when the group is loaded");
 }
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     let pairs = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
     pairs.collect::<Result<_, _>>().expect("hex")
 }
@@ -444,18 +444,18 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     let (mut known, mut count) = (StreamsGroup::default(), 0);
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
         let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
-        let (key, value) = (bytes(key), (value != "~").then(|| bytes(value)));
+        let (key, value) = (decode_hex(key), (value != "~").then(|| decode_hex(value)));
         let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
         assert_eq!(record.encode(), (key, value), "{record:?}");
         known.apply(&record);
         let again = match &record {
             Record::StreamsCurrent(key, Some(_)) => {
-                records::current("streams", &key.member_id, &known.members()[&*key.member_id])
+                records::current_assignment_record("streams", &key.member_id, &known.members()[&*key.member_id])
             }
-            Record::StreamsTargetMember(key, Some(_)) => records::target(
+            Record::StreamsTargetMember(key, Some(_)) => records::target_record(
                 "streams",
                 &key.member_id,
-                known.target(&key.member_id).expect("the member should have a target assignment"),
+                known.target_assignment(&key.member_id).expect("the member should have a target assignment"),
             ),
             _ => record.clone(),
         };

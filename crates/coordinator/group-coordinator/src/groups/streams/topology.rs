@@ -71,12 +71,12 @@ pub(super) fn subtopology_inputs<'a>(sub: &'a Subtopology<'_>) -> impl Iterator<
 }
 
 /// Returns a subtopology's internal topics.
-fn internal<'a, 'b>(sub: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicInfo<'b>> {
+fn subtopology_internal_topics<'a, 'b>(sub: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicInfo<'b>> {
     sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics)
 }
 
 /// Returns all topics that the topology requires. Their partition counts determine the group's tasks.
-pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
+pub(super) fn required_topics<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
     let topics_of = |topics_of: &'a Subtopology<'_>| {
         subtopology_inputs(topics_of)
             .chain(topics_of.state_changelog_topics.iter().map(|topic| &*topic.name))
@@ -95,7 +95,7 @@ fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-fn invalid(reason: String) -> ApiError {
+fn invalid_topology_error(reason: String) -> ApiError {
     ApiError::new(ErrorCode::StreamsInvalidTopology, reason)
 }
 
@@ -144,7 +144,7 @@ pub(super) fn configure(
         internal: internal.iter().map(|(name, (_, count))| ((*name).to_owned(), *count)).collect(),
         problem: (!is_ready)
             .then(|| TopologyProblem::MissingInternalTopics(format!("Internal topics are missing: {text}"))),
-        topics_to_create: missing.into_iter().map(|(_, (topic, count))| creatable(topic, *count)).collect(),
+        topics_to_create: missing.into_iter().map(|(_, (topic, count))| to_creatable_topic(topic, *count)).collect(),
     })
 }
 
@@ -175,7 +175,7 @@ fn size_repartition_topics<'a>(
         }
         fed.retain(|_, (largest, _)| *largest > 0);
         if fed.is_empty() {
-            return Err(invalid(format!(
+            return Err(invalid_topology_error(format!(
                 "Failed to compute number of partitions for all repartition topics. There may be loops in the topology that cannot be resolved, or nothing writes to them: {}",
                 format_names(unknown.into_iter())
             )));
@@ -237,7 +237,7 @@ fn configure_subtopologies(
     let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(configure_one).collect();
     let tasks: i64 = all.values().map(|configure_one| i64::from(configure_one.tasks)).sum();
     if tasks > TASKS_MAX {
-        return Err(invalid(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
+        return Err(invalid_topology_error(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
     }
     Ok(all)
 }
@@ -251,7 +251,7 @@ fn internal_topics<'a, 'b>(
     let mut all = BTreeMap::new();
     for sub in &topology.subtopologies {
         let tasks = subtopologies.get(&*sub.subtopology_id).map_or(0, |sub| sub.tasks);
-        for topic in internal(sub) {
+        for topic in subtopology_internal_topics(sub) {
             // Use the topic's known partition count if there is one, because a source topic can also serve as a
             // changelog that Kafka Streams restores from. Any other changelog gets one partition per task.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
@@ -261,7 +261,7 @@ fn internal_topics<'a, 'b>(
     all
 }
 
-fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'static> {
+fn to_creatable_topic(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'static> {
     let owned_text = |text: &str| Cow::Owned(text.to_owned());
     CreatableTopic {
         name: owned_text(&topic.name),
@@ -287,13 +287,13 @@ fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'stat
 ///
 /// Returns STREAMS_INVALID_TOPOLOGY if there are too many topics, a name is invalid or belongs to a Kafka internal
 /// topic, or a changelog specifies a partition count.
-pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
+pub(super) fn validate_topology(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
     let names = || {
         let sinks = |sub: &'_ Subtopology<'_>| sub.repartition_sink_topics.len();
         topology
             .subtopologies
             .iter()
-            .map(|sub| subtopology_inputs(sub).count() + internal(sub).count() + sinks(sub))
+            .map(|sub| subtopology_inputs(sub).count() + subtopology_internal_topics(sub).count() + sinks(sub))
             .sum::<usize>()
     };
     let repartitioned: usize = topology.subtopologies.iter().map(|sub| sub.repartition_source_topics.len()).sum();
@@ -303,24 +303,24 @@ pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiE
              and {REPARTITION_TOPICS_MAX}",
             names()
         );
-        return Err(invalid(reason));
+        return Err(invalid_topology_error(reason));
     }
     let sinks = topology.subtopologies.iter().flat_map(|sub| &sub.repartition_sink_topics).map(AsRef::as_ref);
-    let all: BTreeSet<&str> = required(topology).into_iter().chain(sinks).collect();
+    let all: BTreeSet<&str> = required_topics(topology).into_iter().chain(sinks).collect();
     let those =
         |is_bad: fn(&str) -> bool| all.iter().copied().filter(|name| is_bad(name)).collect::<Vec<_>>().join(",");
     let of_kafka = those(metadata::is_internal_topic);
     if !of_kafka.is_empty() {
         let reason = format!("Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited.");
-        return Err(invalid(reason));
+        return Err(invalid_topology_error(reason));
     }
     let malformed = those(|name| metadata::check_topic_name(name).is_err());
     if !malformed.is_empty() {
-        return Err(invalid(format!("Topic names {malformed} are not valid topic names.")));
+        return Err(invalid_topology_error(format!("Topic names {malformed} are not valid topic names.")));
     }
     let changelogs = topology.subtopologies.iter().flat_map(|sub| &sub.state_changelog_topics);
     if let Some(sized) = changelogs.into_iter().find(|topic| topic.partitions != 0) {
-        return Err(invalid(format!(
+        return Err(invalid_topology_error(format!(
             "Changelog topic {} must have an undefined partition count, but it is set to {}.",
             sized.name, sized.partitions
         )));

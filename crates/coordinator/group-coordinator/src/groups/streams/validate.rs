@@ -1,6 +1,6 @@
 //! Validates StreamsGroupHeartbeat requests. All checks run before any state changes.
 
-use super::tasks::{Tasks, read};
+use super::tasks::{Tasks, collect_tasks};
 use super::topology::{self, ConfiguredTopology};
 use super::{Member, STATIC_LEAVE_EPOCH, SoftState, StreamsGroup};
 use crate::groups::Group;
@@ -29,65 +29,69 @@ pub(super) struct ValidatedHeartbeat {
     pub(super) topology_epoch: Option<i32>,
 }
 
-fn invalid(reason: impl Into<Cow<'static, str>>) -> ApiError {
+fn invalid_request_error(reason: impl Into<Cow<'static, str>>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
 /// Validates the request fields, independent of the group's state.
-pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+pub(super) fn validate_request_fields(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     let is_empty = |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
     let task_lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     if subtopologies.into_iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-        return Err(invalid("Regular expressions for source topics are not supported yet."));
+        return Err(invalid_request_error("Regular expressions for source topics are not supported yet."));
     }
     if request.member_id.trim().is_empty() {
-        return Err(invalid("MemberId can't be empty."));
+        return Err(invalid_request_error("MemberId can't be empty."));
     }
     if request.group_id.trim().is_empty() {
-        return Err(invalid("GroupId can't be empty."));
+        return Err(invalid_request_error("GroupId can't be empty."));
     }
     if is_empty(&request.instance_id) {
-        return Err(invalid("InstanceId can't be empty."));
+        return Err(invalid_request_error("InstanceId can't be empty."));
     }
     if is_empty(&request.rack_id) {
-        return Err(invalid("RackId can't be empty."));
+        return Err(invalid_request_error("RackId can't be empty."));
     }
     match request.member_epoch {
         0 if request.rebalance_timeout_ms == -1 => {
-            return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
+            return Err(invalid_request_error("RebalanceTimeoutMs must be provided in first request."));
         }
         0 => {
             let names = ["ActiveTasks", "StandbyTasks", "WarmupTasks"];
             let invalid_field =
                 names.iter().zip(task_lists).find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
             if let Some((name, _)) = invalid_field {
-                return Err(invalid(format!("{name} must be empty when (re-)joining.")));
+                return Err(invalid_request_error(format!("{name} must be empty when (re-)joining.")));
             }
             if request.topology.is_none() {
-                return Err(invalid("Topology must be non-null when (re-)joining."));
+                return Err(invalid_request_error("Topology must be non-null when (re-)joining."));
             }
         }
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => return Err(invalid("InstanceId can't be null.")),
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
+            return Err(invalid_request_error("InstanceId can't be null."));
+        }
         epoch if epoch < STATIC_LEAVE_EPOCH => {
-            return Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")));
+            return Err(invalid_request_error(format!(
+                "MemberEpoch is {epoch}, but must be greater than or equal to -2."
+            )));
         }
         _ if request.topology.is_some() => {
-            return Err(invalid("Topology can only be provided when (re-)joining."));
+            return Err(invalid_request_error("Topology can only be provided when (re-)joining."));
         }
         _ => {}
     }
     if task_lists.iter().any(|tasks| tasks.is_some()) && task_lists.iter().any(|tasks| tasks.is_none()) {
-        return Err(invalid("If one task-type is non-null, all must be non-null."));
+        return Err(invalid_request_error("If one task-type is non-null, all must be non-null."));
     }
     Ok(())
 }
 
 /// Returns the tasks that the member reports as owned.
-pub(super) fn owned(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
+pub(super) fn reported_owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
     let tasks = |listed: &Option<Vec<m::TaskIds<'_>>>| {
         let listed = listed.as_ref()?;
-        Some(read(listed.iter().map(|sub| (&*sub.subtopology_id, &*sub.partitions))))
+        Some(collect_tasks(listed.iter().map(|sub| (&*sub.subtopology_id, &*sub.partitions))))
     };
     Some(Tasks {
         active: tasks(&request.active_tasks)?,
@@ -152,7 +156,8 @@ pub(super) fn validate_membership(
     size_max: usize,
     image: &MetadataImage,
 ) -> Result<ValidatedHeartbeat, ApiError> {
-    let (member_id, is_joining, owned) = (&*request.member_id, request.member_epoch == 0, owned(request));
+    let (member_id, is_joining, owned) =
+        (&*request.member_id, request.member_epoch == 0, reported_owned_tasks(request));
     let known = group.members().get(member_id);
     let mut replaced_id = None;
     match (request.instance_id.as_deref(), known) {
@@ -198,9 +203,9 @@ fn topology_to_adopt(
     match &group.topology {
         Some(known) if *known == requested => Ok(None),
         Some(known) if !group.is_empty() && requested.epoch < known.epoch => Ok(None),
-        Some(_) if !group.is_empty() => Err(invalid("Topology updates are not supported yet.")),
+        Some(_) if !group.is_empty() => Err(invalid_request_error("Topology updates are not supported yet.")),
         Some(_) | None => {
-            topology::check(&requested)?;
+            topology::validate_topology(&requested)?;
             if requested.encoded_len(0).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX) {
                 return Ok(Some(requested));
             }
@@ -217,10 +222,11 @@ fn check_owned(configured: &ConfiguredTopology, owned: &Tasks) -> Result<(), Api
     }
     for (subtopology, partition) in owned.active.iter().chain(&owned.standby).chain(&owned.warmup) {
         let known = configured.subtopologies.get(subtopology);
-        let known =
-            known.ok_or_else(|| invalid(format!("Subtopology {subtopology} does not exist in the topology.")))?;
+        let known = known.ok_or_else(|| {
+            invalid_request_error(format!("Subtopology {subtopology} does not exist in the topology."))
+        })?;
         if !(0..known.tasks).contains(partition) {
-            return Err(invalid(format!(
+            return Err(invalid_request_error(format!(
                 "Task {partition} for subtopology {subtopology} is invalid. Number of tasks for this subtopology: {}",
                 known.tasks
             )));

@@ -1,6 +1,6 @@
 //! Tests that every Kafka 4.4 record type has a visible effect on the image and survives a snapshot.
 
-use super::{image, level, partition, topic};
+use super::{image, metadata_version_record, partition_record, topic_record};
 use crate::{MetadataChanges, MetadataImage};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
@@ -36,10 +36,10 @@ type Record = MetadataRecord<'static>;
 /// Returns a sequence of records that includes every record type. Each record changes the image built from the
 /// preceding records.
 fn all_record_types() -> Vec<Record> {
-    [cluster(), topics(), client_and_security_records(), removal_records()].concat()
+    [cluster_records(), topic_records(), client_and_security_records(), removal_records()].concat()
 }
 
-fn cluster() -> Vec<Record> {
+fn cluster_records() -> Vec<Record> {
     let broker = RegisterBrokerRecord {
         broker_id: 1,
         incarnation_id: Uuid(71),
@@ -76,7 +76,7 @@ fn cluster() -> Vec<Record> {
         ..RegisterControllerRecord::default()
     };
     vec![
-        level(33),
+        metadata_version_record(33),
         broker.into(),
         UnfenceBrokerRecord { id: 1, epoch: 7, ..UnfenceBrokerRecord::default() }.into(),
         FenceBrokerRecord { id: 1, epoch: 7, ..FenceBrokerRecord::default() }.into(),
@@ -101,14 +101,14 @@ fn config(kind: i8, name: &'static str, value: Option<&'static str>) -> Record {
     .into()
 }
 
-fn topics() -> Vec<Record> {
+fn topic_records() -> Vec<Record> {
     let change = |change: PartitionChangeRecord| -> Record {
         PartitionChangeRecord { partition_id: 0, topic_id: Uuid(9), ..change }.into()
     };
     vec![
-        topic(9, "t"),
-        partition(9, 0),
-        partition(9, 1),
+        topic_record(9, "t"),
+        partition_record(9, 0),
+        partition_record(9, 1),
         change(PartitionChangeRecord {
             isr: Some(vec![1]),
             replicas: Some(vec![1, 2]),
@@ -129,10 +129,10 @@ fn topics() -> Vec<Record> {
         config(32, "g", Some("3")),
         config(32, "g", None),
         BeginTransactionRecord::default().into(),
-        topic(10, "held"),
+        topic_record(10, "held"),
         EndTransactionRecord::default().into(),
         BeginTransactionRecord::default().into(),
-        topic(11, "never"),
+        topic_record(11, "never"),
         AbortTransactionRecord::default().into(),
     ]
 }
@@ -246,7 +246,7 @@ fn every_record_type_survives_a_snapshot() {
 fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
     for (mv, retained) in [(7, false), (8, true), (33, true)] {
-        let image = image(&[level(mv), broker.clone().into()]);
+        let image = image(&[metadata_version_record(mv), broker.clone().into()]);
         let records = image.to_records();
         records.iter().for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
         let flag = records.iter().find_map(|(record, _)| match record {
@@ -259,7 +259,10 @@ fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
 
 #[test]
 fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
-    for records in [[topic(1, "a"), topic(1, "b"), topic(1, "b")], [topic(1, "a"), topic(2, "a"), topic(3, "a")]] {
+    for records in [
+        [topic_record(1, "a"), topic_record(1, "b"), topic_record(1, "b")],
+        [topic_record(1, "a"), topic_record(2, "a"), topic_record(3, "a")],
+    ] {
         let image = image(&records);
         assert_eq!((image.topics().len(), image.topics().iter().count()), (1, 1), "{records:?}");
     }
@@ -267,10 +270,10 @@ fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
 
 #[test]
 fn fuzz_regression_leader_and_partition_epochs_saturate_at_i32_max() {
-    let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("expected a partition record") };
+    let MetadataRecord::Partition(record) = partition_record(9, 0) else { panic!("expected a partition record") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };
-    let image = image(&[topic(9, "t"), record.into(), change.into()]);
+    let image = image(&[topic_record(9, "t"), record.into(), change.into()]);
     let partition = image.topics().by_id(Uuid(9)).unwrap().partition(0).unwrap();
     assert_eq!((partition.leader_epoch.0, partition.partition_epoch), (i32::MAX, i32::MAX));
 }

@@ -16,7 +16,7 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 /// A batch of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Entry {
+struct LogBatch {
     base: Offset,
     end: Offset,
     epoch: LeaderEpoch,
@@ -27,7 +27,7 @@ struct Entry {
 struct Node {
     /// `None` while the node is down.
     quorum: Option<Quorum>,
-    log: Vec<Entry>,
+    log: Vec<LogBatch>,
     /// The number of synced batches. A crash loses the rest.
     synced_batches: usize,
     /// The snapshots, each with the number of batches that it covers.
@@ -117,13 +117,13 @@ const HEAVY_FAULTS: FaultProbabilities = FaultProbabilities {
     max_delay_ns: 60_000_000,
     batches_max: 3,
 };
-const MILLISECOND: u64 = 1_000_000;
+const NANOS_PER_MILLI: u64 = 1_000_000;
 
 struct Simulation {
     nodes: BTreeMap<i32, Node>,
     /// The initial voters.
     initial_voters: VoterSet,
-    now: u64,
+    now_ns: u64,
     queue: BTreeMap<(u64, u64), Event>,
     sequence: u64,
     rng: SeededRng,
@@ -167,7 +167,7 @@ impl Simulation {
         let mut simulation = Self {
             nodes: (1..=count).map(node).collect(),
             initial_voters,
-            now: MILLISECOND,
+            now_ns: NANOS_PER_MILLI,
             queue: BTreeMap::new(),
             sequence: 0,
             rng: SeededRng::new(seed),
@@ -180,7 +180,7 @@ impl Simulation {
             history: invariants::ObservedHistory::default(),
         };
         for id in 1..=count {
-            simulation.start(id);
+            simulation.start_node(id);
         }
         simulation
     }
@@ -191,13 +191,13 @@ impl Simulation {
 
     fn schedule(&mut self, by: u64, event: Event) {
         self.sequence += 1;
-        self.queue.insert((self.now + by, self.sequence), event);
+        self.queue.insert((self.now_ns + by, self.sequence), event);
     }
 
-    fn start(&mut self, id: i32) {
+    fn start_node(&mut self, id: i32) {
         let voters = self.stored_voters(id);
         let is_dynamic = self.initial_voters.kraft_version > 0;
-        let servers = self.nodes.keys().filter(|_| is_dynamic).map(|id| members::server(*id));
+        let servers = self.nodes.keys().filter(|_| is_dynamic).map(|id| members::bootstrap_server_id(*id));
         let settings = Settings {
             local_replica: members::voter(id, self.nodes[&id].directory),
             voters: self.nodes[&id].initial_voters.clone(),
@@ -214,14 +214,14 @@ impl Simulation {
         let mut quorum = Quorum::new(settings, node.state.clone(), log, voters);
         quorum.injected_bug = self.injected_bug;
         if let Some((newest, _)) = node.snapshots.last_key_value() {
-            quorum.on_snapshot(*newest, None);
+            quorum.on_snapshot_created(*newest, None);
         }
         node.quorum = Some(quorum);
-        self.step(id, RaftInput::Durable(end));
-        self.step(id, RaftInput::Tick);
+        self.step_node(id, RaftInput::LogDurableUpTo(end));
+        self.step_node(id, RaftInput::Tick);
     }
 
-    fn crash(&mut self, id: i32) {
+    fn crash_node(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         node.quorum = None;
         node.log.truncate(node.synced_batches);
@@ -229,11 +229,11 @@ impl Simulation {
         self.history.on_restart(id);
     }
 
-    fn step(&mut self, id: i32, input: RaftInput) {
+    fn step_node(&mut self, id: i32, input: RaftInput) {
         if matches!(input, RaftInput::Request { request: Request::ChangeVoters(_), .. }) {
-            self.last_voter_change_at = self.now;
+            self.last_voter_change_at = self.now_ns;
         }
-        let (now, wall) = (Monotonic(self.now), Timestamp((self.now / MILLISECOND) as i64));
+        let (now, wall) = (Monotonic(self.now_ns), Timestamp((self.now_ns / NANOS_PER_MILLI) as i64));
         let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return };
         let mut out = Vec::new();
         quorum.step(now, wall, input, &mut out);
@@ -244,10 +244,10 @@ impl Simulation {
         for output in out {
             let node = self.nodes.get_mut(&id).unwrap();
             match output {
-                Output::Persist(state) => node.state = state,
+                Output::PersistElectionState(state) => node.state = state,
                 Output::Append(bytes) => {
-                    node.log.extend(entries(&bytes));
-                    let at = self.now + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
+                    node.log.extend(decode_log_batches(&bytes));
+                    let at = self.now_ns + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
                     let node = self.nodes.get_mut(&id).unwrap();
                     node.sync_at = Some(node.sync_at.map_or(at, |before| before.min(at)));
                 }
@@ -257,7 +257,7 @@ impl Simulation {
                 }
                 Output::SendRequest { to, request } => {
                     if matches!(request, Request::ChangeVoters(_)) {
-                        self.last_voter_change_at = self.now;
+                        self.last_voter_change_at = self.now_ns;
                     }
                     self.send_message(id, to.0, &Message::Request(request));
                 }
@@ -278,14 +278,14 @@ impl Simulation {
                     let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
                     self.schedule(delay, Event::Load { node: id, leader: start_offset.0, snapshot });
                 }
-                Output::HighWatermark(offset) => self.committed(id, offset),
+                Output::HighWatermark(offset) => self.check_high_watermark(id, offset),
             }
         }
     }
 
     fn respond(&mut self, request: RequestId, response: Response) {
         match self.request_routes[&request.0] {
-            (members::OPERATOR, _) => self.history.record_response(&response),
+            (members::OPERATOR_NODE_ID, _) => self.history.record_response(&response),
             (sender, receiver) => self.send_message(receiver, sender, &Message::Response(response)),
         }
     }
@@ -303,23 +303,23 @@ impl Simulation {
     }
 
     /// Runs the next event: a message delivery, a timer or a completed sync.
-    fn advance(&mut self) {
+    fn run_next_event(&mut self) {
         let due = |node: &Node| node.quorum.as_ref().and_then(Quorum::next_deadline).map(|at| at.0);
         let timer = self.nodes.iter().filter_map(|(id, node)| Some((due(node)?, *id))).min();
         let sync = self.nodes.iter().filter_map(|(id, node)| Some((node.sync_at?, *id))).min();
         let event = self.queue.first_key_value().map(|(key, _)| key.0);
         let next = [timer.map(|timer| timer.0), sync.map(|sync| sync.0), event].into_iter().flatten().min();
-        self.now = self.now.max(next.expect("the quorum should always have a pending event"));
+        self.now_ns = self.now_ns.max(next.expect("the quorum should always have a pending event"));
         if event == next {
             let (_, event) = self.queue.pop_first().unwrap();
             self.handle_event(event);
         } else if let Some((at, id)) = sync.filter(|sync| Some(sync.0) == next) {
-            debug_assert!(at <= self.now);
+            debug_assert!(at <= self.now_ns);
             self.complete_sync(id);
         } else if let Some((_, id)) = timer {
-            self.step(id, RaftInput::Tick);
+            self.step_node(id, RaftInput::Tick);
         }
-        self.check();
+        self.check_invariants();
     }
 
     fn complete_sync(&mut self, id: i32) {
@@ -327,7 +327,7 @@ impl Simulation {
         node.sync_at = None;
         node.synced_batches = node.log.len();
         let end = node.log.last().map_or(Offset(0), |entry| entry.end);
-        self.step(id, RaftInput::Durable(end));
+        self.step_node(id, RaftInput::LogDurableUpTo(end));
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -350,13 +350,13 @@ impl Simulation {
                     }
                     Message::Response(response) => RaftInput::Response { from: NodeId(from), response },
                 };
-                self.step(members::resolve_node_id(to), input);
+                self.step_node(members::resolve_node_id(to), input);
             }
-            Event::ConnectionRefused { from, target } => self.step(from, RaftInput::PeerExited(NodeId(target))),
-            Event::Load { node, leader, snapshot } => self.load(node, leader, snapshot),
+            Event::ConnectionRefused { from, target } => self.step_node(from, RaftInput::PeerExited(NodeId(target))),
+            Event::Load { node, leader, snapshot } => self.load_snapshot_from_leader(node, leader, snapshot),
             Event::Restart { node } => {
                 if self.nodes[&node].quorum.is_none() {
-                    self.start(node);
+                    self.start_node(node);
                 }
             }
             Event::HealNetwork => self.network_partition.clear(),
@@ -364,14 +364,14 @@ impl Simulation {
     }
 
     /// Fetches a snapshot from the leader, along with the batches that it covers.
-    fn load(&mut self, id: i32, leader: i32, snapshot: SnapshotId) {
+    fn load_snapshot_from_leader(&mut self, id: i32, leader: i32, snapshot: SnapshotId) {
         let source = &self.nodes[&leader];
         let covered = source
             .snapshots
             .get(&snapshot)
             .filter(|_| source.is_up() && !self.network_partition.contains(&(leader, id)));
         let Some(log) = covered.map(|covered| source.log[..*covered].to_vec()) else {
-            return self.step(id, RaftInput::SnapshotFailed);
+            return self.step_node(id, RaftInput::SnapshotFailed);
         };
         let node = self.nodes.get_mut(&id).unwrap();
         if !node.quorum.as_ref().is_some_and(|quorum| quorum.is_fetching_snapshot(snapshot)) {
@@ -381,11 +381,14 @@ impl Simulation {
         node.snapshots.insert(snapshot, node.trimmed_batches);
         self.history.snapshots_fetched += 1;
         let voters = self.stored_voters(id).latest().clone();
-        self.step(id, RaftInput::SnapshotLoaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) });
+        self.step_node(
+            id,
+            RaftInput::SnapshotLoaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) },
+        );
     }
 
     /// Takes a snapshot of a node's committed records, and randomly trims the batches that it covers.
-    fn snapshot(&mut self, id: i32) {
+    fn take_snapshot(&mut self, id: i32) {
         let trims = self.random_chance(500);
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(quorum) = &mut node.quorum else { return };
@@ -397,7 +400,7 @@ impl Simulation {
         if trims {
             node.trimmed_batches = node.trimmed_batches.max(committed);
         }
-        quorum.on_snapshot(snapshot, trims.then_some(snapshot));
+        quorum.on_snapshot_created(snapshot, trims.then_some(snapshot));
     }
 
     /// Crashes a node, partitions the network or appends a record, each with its own probability.
@@ -405,8 +408,8 @@ impl Simulation {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
         if self.random_chance(self.fault_probabilities.crash) && self.nodes[&any].quorum.is_some() {
-            self.crash(any);
-            let down = self.rng.below(3_000) * MILLISECOND;
+            self.crash_node(any);
+            let down = self.rng.below(3_000) * NANOS_PER_MILLI;
             self.schedule(down, Event::Restart { node: any });
         }
         if self.random_chance(self.fault_probabilities.network_partition) {
@@ -419,14 +422,14 @@ impl Simulation {
                     }
                 }
             }
-            let lasts = self.rng.below(8_000) * MILLISECOND;
+            let lasts = self.rng.below(8_000) * NANOS_PER_MILLI;
             self.schedule(lasts, Event::HealNetwork);
         }
         if self.random_chance(100) {
-            self.append(any);
+            self.append_if_leader(any);
         }
         if self.random_chance(20) {
-            self.snapshot(any);
+            self.take_snapshot(any);
         }
         if self.initial_voters.kraft_version > 0 {
             self.change_members(any);
@@ -434,9 +437,9 @@ impl Simulation {
     }
 
     /// Appends a client's record on this node, if it is the leader.
-    fn append(&mut self, id: i32) -> bool {
+    fn append_if_leader(&mut self, id: i32) -> bool {
         let value = self.sequence.to_be_bytes().to_vec();
-        let wall = Timestamp((self.now / MILLISECOND) as i64);
+        let wall = Timestamp((self.now_ns / NANOS_PER_MILLI) as i64);
         let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return false };
         if !quorum.is_leader() {
             return false;
@@ -451,28 +454,28 @@ impl Simulation {
     fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             self.inject_random_events();
-            self.advance();
+            self.run_next_event();
         }
     }
 
     fn run_for(&mut self, millis: u64) {
-        let end = self.now + millis * MILLISECOND;
-        while self.now < end {
-            self.advance();
+        let end = self.now_ns + millis * NANOS_PER_MILLI;
+        while self.now_ns < end {
+            self.run_next_event();
         }
     }
 
     /// Runs until the condition holds. Panics after one simulated minute.
     fn run_until(&mut self, description: &str, is_so: impl Fn(&Simulation) -> bool) {
-        let end = self.now + 60_000 * MILLISECOND;
+        let end = self.now_ns + 60_000 * NANOS_PER_MILLI;
         while !is_so(self) {
             assert!(
-                self.now < end,
+                self.now_ns < end,
                 "seed {}: timed out after a minute waiting until: {description}{}",
                 self.seed,
-                self.described()
+                self.format_node_states()
             );
-            self.advance();
+            self.run_next_event();
         }
     }
 
@@ -484,7 +487,7 @@ impl Simulation {
     }
 
     /// Formats each node's epoch, log end and voters for a panic message.
-    fn described(&self) -> String {
+    fn format_node_states(&self) -> String {
         let node = |(id, node): (&i32, &Node)| {
             let voters = self.stored_voters(*id);
             let has_original_disk =
@@ -504,13 +507,14 @@ impl Simulation {
         self.network_partition.clear();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.nodes[&id].quorum.is_none() {
-                self.start(id);
+                self.start_node(id);
             }
         }
         self.run_for(30_000);
-        let leader =
-            self.leader().unwrap_or_else(|| panic!("seed {}: liveness: no leader{}", self.seed, self.described()));
-        assert!(self.append(leader));
+        let leader = self
+            .leader()
+            .unwrap_or_else(|| panic!("seed {}: liveness: no leader{}", self.seed, self.format_node_states()));
+        assert!(self.append_if_leader(leader));
         self.run_for(5_000);
         let end = self.nodes[&leader].quorum.as_ref().unwrap().log_end();
         for (id, node) in &self.nodes {
@@ -520,8 +524,8 @@ impl Simulation {
     }
 }
 
-fn entries(bytes: &[u8]) -> Vec<Entry> {
-    let entry = |batch: record::BatchView<'_>| Entry {
+fn decode_log_batches(bytes: &[u8]) -> Vec<LogBatch> {
+    let entry = |batch: record::BatchView<'_>| LogBatch {
         base: batch.header.base_offset,
         end: batch.header.next_offset(),
         epoch: batch.header.leader_epoch,

@@ -2,7 +2,7 @@
 //! item and another for all remaining items.
 
 use super::limits::{ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS};
-use super::{Check, Shape, Subschema, child_path};
+use super::{CompatibilityChecker, Shape, Subschema, child_path};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -14,7 +14,7 @@ struct Items<'a> {
     additional_items: Option<&'a Json>,
 }
 
-fn items(object: &Object) -> Items<'_> {
+fn item_schemas(object: &Object) -> Items<'_> {
     match (object.get("prefixItems"), object.get("items")) {
         (Some(Json::Array(prefix_items)), additional_items) => {
             Items { all_items: None, prefix_items, additional_items }
@@ -26,19 +26,24 @@ fn items(object: &Object) -> Items<'_> {
     }
 }
 
-impl<'a> Check<'a> {
-    pub(super) fn array(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
-        self.limits(ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS, new.1, old.1, path);
+impl<'a> CompatibilityChecker<'a> {
+    pub(super) fn check_array(
+        &mut self,
+        new: (Subschema<'a>, &'a Object),
+        old: (Subschema<'a>, &'a Object),
+        path: &str,
+    ) {
+        self.check_limits(ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS, new.1, old.1, path);
         let is_unique = |object: &Object| object.get("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(new.1) && !is_unique(old.1) {
-            self.add("UNIQUE_ITEMS_ADDED", &child_path(path, "uniqueItems"), "requires unique items");
+            self.add_incompatibility("UNIQUE_ITEMS_ADDED", &child_path(path, "uniqueItems"), "requires unique items");
         }
-        let (readers, writers) = (items(new.1), items(old.1));
+        let (readers, writers) = (item_schemas(new.1), item_schemas(old.1));
         let at = child_path(path, "items");
         match (readers.all_items, writers.all_items) {
             (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
             (Some(reader), None) if !matches!(self.reader.shape(new.0.child(reader)), Shape::Any) => {
-                self.add("TYPE_CHANGED", &at, "has a type for all items");
+                self.add_incompatibility("TYPE_CHANGED", &at, "has a type for all items");
             }
             _ => {}
         }
@@ -71,7 +76,7 @@ impl<'a> Check<'a> {
             Some(Json::Bool(false)) => {}
             None | Some(Json::Bool(true)) => {
                 if !matches!(self.reader.shape(item), Shape::Any) {
-                    self.add("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path, "has a type for an item");
+                    self.add_incompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path, "has a type for an item");
                 }
             }
             Some(rest) => self.compare_subschemas(item, subschema.child(rest), path),
@@ -89,7 +94,7 @@ impl<'a> Check<'a> {
             None | Some(Json::Bool(true)) => {}
             Some(Json::Bool(false)) => {
                 if !matches!(self.writer.shape(item), Shape::Never) {
-                    self.add(
+                    self.add_incompatibility(
                         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
                         path,
                         "has a closed content model and lacks the item",

@@ -1,7 +1,7 @@
 //! Compatibility of limits on numbers, strings and sizes. Adding or tightening a limit is incompatible, because it
 //! rejects values that the old schema allowed.
 
-use super::{Check, child_path};
+use super::{CompatibilityChecker, child_path};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -26,44 +26,46 @@ pub(super) const OBJECT_UPPER_LIMITS: &[Limit] =
 pub(super) const OBJECT_LOWER_LIMITS: &[Limit] =
     &[("minProperties", "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")];
 
-impl Check<'_> {
-    pub(super) fn string(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits(STRING_LOWER_LIMITS, STRING_UPPER_LIMITS, new, old, path);
+impl CompatibilityChecker<'_> {
+    pub(super) fn check_string(&mut self, new: &Object, old: &Object, path: &str) {
+        self.check_limits(STRING_LOWER_LIMITS, STRING_UPPER_LIMITS, new, old, path);
         match (new.get("pattern"), old.get("pattern")) {
-            (Some(_), None) => self.add("PATTERN_ADDED", &child_path(path, "pattern"), "has a new pattern"),
+            (Some(_), None) => {
+                self.add_incompatibility("PATTERN_ADDED", &child_path(path, "pattern"), "has a new pattern")
+            }
             (Some(new), Some(old)) if new != old => {
-                self.add("PATTERN_CHANGED", &child_path(path, "pattern"), "has a different pattern");
+                self.add_incompatibility("PATTERN_CHANGED", &child_path(path, "pattern"), "has a different pattern");
             }
             _ => {}
         }
     }
 
-    pub(super) fn number(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits(NUMBER_LOWER_LIMITS, NUMBER_UPPER_LIMITS, new, old, path);
+    pub(super) fn check_number(&mut self, new: &Object, old: &Object, path: &str) {
+        self.check_limits(NUMBER_LOWER_LIMITS, NUMBER_UPPER_LIMITS, new, old, path);
         let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
         let at = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
-            (Some(_), None) => self.add("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
+            (Some(_), None) => self.add_incompatibility("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
             // Skip the divisibility check when `multipleOf` is unchanged. `multipleOf: 0` is invalid JSON Schema but
             // occurs in practice, and it would fail the check against itself.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
                 let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
-                self.add(reason, &at, "has a different multipleOf");
+                self.add_incompatibility(reason, &at, "has a different multipleOf");
             }
             _ => {}
         }
     }
 
-    pub(super) fn limits(&mut self, lower: &[Limit], upper: &[Limit], new: &Object, old: &Object, path: &str) {
+    pub(super) fn check_limits(&mut self, lower: &[Limit], upper: &[Limit], new: &Object, old: &Object, path: &str) {
         let tightened = |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
         for ((keyword, added, tighter), is_upper) in
             lower.iter().map(|limit| (limit, false)).chain(upper.iter().map(|limit| (limit, true)))
         {
             let at = child_path(path, keyword);
-            match (number(new, keyword), number(old, keyword)) {
-                (Some(_), None) => self.add(added, &at, &format!("has a new {keyword}")),
+            match (numeric_limit(new, keyword), numeric_limit(old, keyword)) {
+                (Some(_), None) => self.add_incompatibility(added, &at, &format!("has a new {keyword}")),
                 (Some(new), Some(old)) if tightened(new, old, is_upper) => {
-                    self.add(tighter, &at, &format!("has a stricter {keyword}"));
+                    self.add_incompatibility(tighter, &at, &format!("has a stricter {keyword}"));
                 }
                 _ => {}
             }
@@ -71,7 +73,7 @@ impl Check<'_> {
     }
 }
 
-fn number(object: &Object, keyword: &str) -> Option<f64> {
+fn numeric_limit(object: &Object, keyword: &str) -> Option<f64> {
     let limit = match keyword {
         "exclusiveMinimum" => "minimum",
         "exclusiveMaximum" => "maximum",

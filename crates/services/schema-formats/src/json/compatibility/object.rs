@@ -2,7 +2,7 @@
 //! partially open if they must match a schema.
 
 use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
-use super::{Check, Shape, Subschema, child_path};
+use super::{CompatibilityChecker, Shape, Subschema, child_path};
 use crate::difference::ReaderWriterLabels;
 use serde_json::{Map, Value as Json};
 
@@ -15,10 +15,15 @@ pub(super) enum ContentModel<'a> {
     PartiallyOpen(Vec<Subschema<'a>>),
 }
 
-impl<'a> Check<'a> {
-    pub(super) fn object(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
-        self.limits(OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS, new.1, old.1, path);
-        self.required(new.1, old.1, path);
+impl<'a> CompatibilityChecker<'a> {
+    pub(super) fn check_object(
+        &mut self,
+        new: (Subschema<'a>, &'a Object),
+        old: (Subschema<'a>, &'a Object),
+        path: &str,
+    ) {
+        self.check_limits(OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS, new.1, old.1, path);
+        self.check_required(new.1, old.1, path);
         self.check_dependencies(new, old, path);
         let keywords = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
         let at = child_path(path, "additionalProperties");
@@ -71,7 +76,11 @@ impl<'a> Check<'a> {
             ContentModel::Closed => {}
         }
         if is_demanded {
-            self.add("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", path, "has a new required property");
+            self.add_incompatibility(
+                "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+                path,
+                "has a new required property",
+            );
         }
     }
 
@@ -87,7 +96,7 @@ impl<'a> Check<'a> {
             ContentModel::Open => {}
             ContentModel::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
             ContentModel::Closed => {
-                self.add(
+                self.add_incompatibility(
                     "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
                     path,
                     "has a closed content model and lacks the property",
@@ -99,7 +108,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn required(&mut self, new: &Object, old: &Object, path: &str) {
+    fn check_required(&mut self, new: &Object, old: &Object, path: &str) {
         let Some(Json::Array(names)) = new.get("required") else { return };
         for name in names.iter().filter_map(Json::as_str) {
             let property = keyword_object(new, "properties").and_then(|properties| properties.get(name));
@@ -108,7 +117,7 @@ impl<'a> Check<'a> {
             // properties.
             let is_reported = property.is_some() && !was_named;
             if !is_required(old, name) && !is_reported && !property.is_some_and(has_default) {
-                self.add(
+                self.add_incompatibility(
                     "REQUIRED_ATTRIBUTE_ADDED",
                     &child_path(&child_path(path, "required"), name),
                     "has a new required property",
@@ -123,15 +132,21 @@ impl<'a> Check<'a> {
             for (name, reader) in keyword_object(new.1, keyword).into_iter().flatten() {
                 let at = child_path(&child_path(path, keyword), name);
                 match (reader, keyword_object(old.1, keyword).and_then(|old| old.get(name))) {
-                    (Json::Array(_), None) => self.add("DEPENDENCY_ARRAY_ADDED", &at, "has a new dependency"),
-                    (_, None) => self.add("DEPENDENCY_SCHEMA_ADDED", &at, "has a new dependency"),
+                    (Json::Array(_), None) => {
+                        self.add_incompatibility("DEPENDENCY_ARRAY_ADDED", &at, "has a new dependency")
+                    }
+                    (_, None) => self.add_incompatibility("DEPENDENCY_SCHEMA_ADDED", &at, "has a new dependency"),
                     (Json::Array(new), Some(Json::Array(old))) => {
                         if !new.iter().all(|name| old.contains(name)) {
-                            self.add("DEPENDENCY_ARRAY_EXTENDED", &at, "has an extended dependency array");
+                            self.add_incompatibility(
+                                "DEPENDENCY_ARRAY_EXTENDED",
+                                &at,
+                                "has an extended dependency array",
+                            );
                         }
                     }
                     (Json::Array(_), Some(_)) | (_, Some(Json::Array(_))) => {
-                        self.add("DEPENDENCY_ARRAY_CHANGED", &at, "has a different dependency");
+                        self.add_incompatibility("DEPENDENCY_ARRAY_CHANGED", &at, "has a different dependency");
                     }
                     (reader, Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
                 }
@@ -151,8 +166,8 @@ impl<'a> Check<'a> {
     ) {
         match (new.unwrap_or(&Json::Bool(true)), old.unwrap_or(&Json::Bool(true))) {
             (Json::Bool(true), _) | (_, Json::Bool(false)) => {}
-            (Json::Bool(false), _) => self.add(removed, path, "has a closed content model"),
-            (_, Json::Bool(true)) => self.add(narrowed, path, "has a narrower content model"),
+            (Json::Bool(false), _) => self.add_incompatibility(removed, path, "has a closed content model"),
+            (_, Json::Bool(true)) => self.add_incompatibility(narrowed, path, "has a narrower content model"),
             (_, _) => {
                 if let (Some(new), Some(old)) = (new, old) {
                     self.compare_subschemas(new_at.child(new), old_at.child(old), path);

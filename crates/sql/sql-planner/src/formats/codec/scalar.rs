@@ -9,7 +9,7 @@
 //! | `TIMESTAMP` | milliseconds since 1970 | `"2026-01-31T12:00:00Z"` |
 
 use crate::decimal::{Decimal, MAX_PRECISION, Rounding, power_of_ten};
-use crate::encoding::{base64, read_base64};
+use crate::encoding::{encode_base64, read_base64};
 use crate::error::FormatError;
 use crate::formats::shape::SchemaShape;
 use crate::json::{self, TimeFormat};
@@ -23,12 +23,16 @@ use serde_json::{Value as Json, json};
 const EPOCH: Date = date(1970, 1, 1);
 
 /// Converts a scalar from the format `kind` to the `JSON` format's representation. `ty` is its type in the schema.
-pub(super) fn read(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) -> Option<()> {
+pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
     let value = match (kind, ty) {
         (SchemaType::Avro, Type::Bytes) => Value::Bytes(latin1_to_bytes(json.as_str()?)?.into()),
-        (SchemaType::Avro, Type::Decimal(_, scale)) => decimal(&latin1_to_bytes(json.as_str()?)?, i64::from(*scale))?,
-        (SchemaType::Protobuf, Type::Decimal(..)) => decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?,
+        (SchemaType::Avro, Type::Decimal(_, scale)) => {
+            decode_decimal(&latin1_to_bytes(json.as_str()?)?, i64::from(*scale))?
+        }
+        (SchemaType::Protobuf, Type::Decimal(..)) => {
+            decode_decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?
+        }
         (SchemaType::Protobuf, Type::Date) => {
             epoch_days(part("year")?, part("month")?, part("day")?).unwrap_or_default()
         }
@@ -51,12 +55,12 @@ pub(super) fn read(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) ->
             return Some(());
         }
     };
-    json::write(&value, ty, TimeFormat::Numeric, to);
+    json::write_value(&value, ty, TimeFormat::Numeric, to);
     Some(())
 }
 
 /// Writes a value of type `ty` to a field of type `field`.
-pub(super) fn write(
+pub(super) fn encode_scalar(
     kind: SchemaType,
     value: &Value,
     ty: &Type,
@@ -72,10 +76,10 @@ pub(super) fn write(
         // A column declared as STRING can be backed by a boolean or numeric schema field. When writing, parse the text
         // back into the field's type.
         (_, Value::Text(text), Type::Boolean | Type::Int | Type::BigInt | Type::Double) => {
-            crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
+            crate::cast::parse_value(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
         _ => {
-            json::write(value, ty, TimeFormat::Numeric, to);
+            json::write_value(value, ty, TimeFormat::Numeric, to);
             return Ok(());
         }
     };
@@ -100,7 +104,7 @@ pub(super) fn protobuf_default(shape: &SchemaShape) -> &'static str {
 }
 
 /// Decodes a decimal. As in Java's `BigDecimal`, a negative scale multiplies by a power of ten.
-fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
+fn decode_decimal(bytes: &[u8], scale: i64) -> Option<Value> {
     let (unscaled, digits) = (decode_twos_complement(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
     Some(Value::decimal(match scale < 0 {
         true => Decimal { unscaled: unscaled.checked_mul(power_of_ten(digits)?)?, scale: 0 },
@@ -115,7 +119,7 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
     let precision = precision.max(number.precision());
     Some(
-        json!({"value": base64(&encode_twos_complement(number.unscaled)), "precision": precision, "scale": number.scale}),
+        json!({"value": encode_base64(&encode_twos_complement(number.unscaled)), "precision": precision, "scale": number.scale}),
     )
 }
 

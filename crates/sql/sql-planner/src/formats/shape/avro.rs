@@ -1,20 +1,20 @@
 //! Converts an Avro schema to a `SchemaShape`, which describes its structure in SQL types.
 
-use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
+use super::{Field, SchemaShape, Traversal, decimal_shape, numeric_attribute};
 use crate::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Returns the shape of `schema`, whose references to other schemas must already be resolved.
 pub(super) fn from_avro(schema: &Json, walk: &mut Traversal) -> SchemaShape {
-    Names::default().shape(schema, "", walk)
+    NamedTypes::default().shape(schema, "", walk)
 }
 
 /// The named types defined so far, by full name.
 #[derive(Default)]
-struct Names<'a>(BTreeMap<String, &'a Json>);
+struct NamedTypes<'a>(BTreeMap<String, &'a Json>);
 
-impl<'a> Names<'a> {
+impl<'a> NamedTypes<'a> {
     fn shape(&mut self, node: &'a Json, namespace: &str, walk: &mut Traversal) -> SchemaShape {
         match node {
             Json::String(name) => {
@@ -52,7 +52,7 @@ impl<'a> Names<'a> {
     fn complex_type_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut Traversal) -> SchemaShape {
         match (node["type"].as_str(), node["logicalType"].as_str()) {
             (Some("bytes" | "fixed"), Some("decimal")) => {
-                decimal(numeric_attribute(node, "precision"), numeric_attribute(node, "scale").unwrap_or(0))
+                decimal_shape(numeric_attribute(node, "precision"), numeric_attribute(node, "scale").unwrap_or(0))
             }
             (Some("int"), Some("date")) => SchemaShape::Scalar(Type::Date),
             (Some("int"), Some("time-millis")) => SchemaShape::Scalar(Type::Time),
@@ -63,13 +63,13 @@ impl<'a> Names<'a> {
             (Some("map"), _) => SchemaShape::Map(Type::String, Box::new(self.shape(&node["values"], namespace, walk))),
             (Some("record" | "error"), _) => {
                 let fields = node["fields"].as_array().into_iter().flatten();
-                SchemaShape::Record(fields.map(|field| self.field(field, namespace, walk)).collect())
+                SchemaShape::Record(fields.map(|field| self.convert_field(field, namespace, walk)).collect())
             }
             _ => self.shape(&node["type"], namespace, walk),
         }
     }
 
-    fn field(&mut self, field: &'a Json, namespace: &str, walk: &mut Traversal) -> Field {
+    fn convert_field(&mut self, field: &'a Json, namespace: &str, walk: &mut Traversal) -> Field {
         let node = &field["type"];
         walk.node_count += 1;
         Field {

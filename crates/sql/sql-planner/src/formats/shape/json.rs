@@ -1,7 +1,7 @@
 //! Converts a JSON Schema to a `SchemaShape`, which describes its structure in SQL types. Honors the type and field
 //! order hints that Kafka Connect adds.
 
-use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
+use super::{Field, SchemaShape, Traversal, decimal_shape, numeric_attribute};
 use crate::types::Type;
 use serde_json::{Map, Value as Json};
 
@@ -32,7 +32,7 @@ fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShap
     SchemaShape::Scalar(match (kind.and_then(Json::as_str), logical, node["connect.type"].as_str()) {
         (_, Some("Decimal"), _) => {
             let parameters = &node["connect.parameters"];
-            return decimal(
+            return decimal_shape(
                 numeric_attribute(parameters, "connect.decimal.precision"),
                 numeric_attribute(parameters, "scale").unwrap_or(0),
             );
@@ -49,7 +49,7 @@ fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShap
         (Some("array"), ..) => return SchemaShape::Array(Box::new(subschema_shape(root, &node["items"], walk))),
         (Some("object"), ..) => {
             return match node["properties"].as_object() {
-                Some(properties) => record(root, properties, &node["required"], walk),
+                Some(properties) => object_shape(root, properties, &node["required"], walk),
                 None => {
                     SchemaShape::Map(Type::String, Box::new(subschema_shape(root, &node["additionalProperties"], walk)))
                 }
@@ -59,7 +59,7 @@ fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShap
     })
 }
 
-fn record(root: &Json, properties: &Map<String, Json>, required: &Json, walk: &mut Traversal) -> SchemaShape {
+fn object_shape(root: &Json, properties: &Map<String, Json>, required: &Json, walk: &mut Traversal) -> SchemaShape {
     let mut properties: Vec<(&String, &Json)> = properties.iter().collect();
     properties.sort_by_key(|(_, node)| node["connect.index"].as_u64());
     let field = |(name, node): (&String, &Json)| Field {

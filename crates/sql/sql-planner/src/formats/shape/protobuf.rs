@@ -1,7 +1,7 @@
 //! Converts a Protobuf message type to a `SchemaShape`, which describes its structure in SQL types. Decimals, dates and
 //! times use the same message types as Kafka Connect.
 
-use super::{Field, SchemaShape, Traversal, decimal};
+use super::{Field, SchemaShape, Traversal, decimal_shape};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 
@@ -9,7 +9,7 @@ use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 /// is rounded to this scale when read.
 const DEFAULT_SCALE: u32 = 9;
 
-pub(super) fn record(message: &MessageDescriptor, walk: &mut Traversal) -> SchemaShape {
+pub(super) fn message_shape(message: &MessageDescriptor, walk: &mut Traversal) -> SchemaShape {
     walk.enter(Some(message.full_name()), |walk| {
         let field = |field: FieldDescriptor| Field {
             name: field.name().to_owned(),
@@ -26,20 +26,21 @@ fn field_shape(field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
             let key = scalar_type(&entry.map_entry_key_field().kind()).expect("Protobuf map keys should be scalars");
-            SchemaShape::Map(key, Box::new(item(&entry.map_entry_value_field().kind(), field, walk)))
+            SchemaShape::Map(key, Box::new(single_value_shape(&entry.map_entry_value_field().kind(), field, walk)))
         }
-        kind if field.is_list() => SchemaShape::Array(Box::new(item(&kind, field, walk))),
-        kind => item(&kind, field, walk),
+        kind if field.is_list() => SchemaShape::Array(Box::new(single_value_shape(&kind, field, walk))),
+        kind => single_value_shape(&kind, field, walk),
     }
 }
 
 /// Returns the shape of a single value of a field.
-fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
+fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
     let Kind::Message(message) = kind else { return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar) };
     match message.full_name() {
-        "confluent.type.Decimal" => {
-            decimal(field_meta_param(field, "precision"), field_meta_param(field, "scale").unwrap_or(DEFAULT_SCALE))
-        }
+        "confluent.type.Decimal" => decimal_shape(
+            field_meta_param(field, "precision"),
+            field_meta_param(field, "scale").unwrap_or(DEFAULT_SCALE),
+        ),
         "google.protobuf.Timestamp" => SchemaShape::Scalar(Type::Timestamp),
         "google.type.Date" => SchemaShape::Scalar(Type::Date),
         "google.type.TimeOfDay" => SchemaShape::Scalar(Type::Time),
@@ -49,7 +50,7 @@ fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Traversal) -> SchemaSha
         }
         // `Duration`, `Struct`, `Any` and the other well-known types have their own JSON representations.
         _ if message.package_name() == "google.protobuf" => SchemaShape::Json,
-        _ => record(message, walk),
+        _ => message_shape(message, walk),
     }
 }
 

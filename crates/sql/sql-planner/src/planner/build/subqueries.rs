@@ -1,14 +1,15 @@
 //! Subqueries in continuous queries: each outer row is looked up in a table that materializes the subquery's result.
 
-use super::{Builder, Events, Key, Rows, StreamOrTable, eval_key};
+use super::{Builder, Key, RowStream, RowTable, StreamOrTable, eval_key};
 use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
 
 impl Builder<'_> {
     /// Returns the rows of the outer query under their original keys, with the subquery's result appended as a column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
-        let (table, outer) =
-            self.build_join_sides(|builder| (builder.inner(subquery), builder.build_relation(&subquery.outer)));
+        let (table, outer) = self.build_join_sides(|builder| {
+            (builder.build_subquery_table(subquery), builder.build_relation(&subquery.outer))
+        });
         let width = subquery.outer.columns.len();
         match &subquery.lookup {
             SubqueryLookup::Contains { value, key, .. } => {
@@ -25,9 +26,9 @@ impl Builder<'_> {
     }
 
     /// Builds the subquery's table, keyed by the lookup key.
-    fn inner(&mut self, subquery: &Subquery) -> Rows {
+    fn build_subquery_table(&mut self, subquery: &Subquery) -> RowTable {
         match (self.build_relation(&subquery.inner), &subquery.lookup) {
-            (flow, SubqueryLookup::Contains { key, distinct: Some(item), .. }) => {
+            (flow, SubqueryLookup::Contains { key, dedup_expr: Some(item), .. }) => {
                 let (key, by) = (key.clone(), [item.clone()]);
                 self.distinct_rows(flow, move |row| eval_key(&key, &by, &row.0))
             }
@@ -41,7 +42,7 @@ impl Builder<'_> {
 /// padded to `width` columns, because a row arrives empty if the query uses none of its columns.
 fn append_lookup_column(
     outer: StreamOrTable,
-    table: &Rows,
+    table: &RowTable,
     width: usize,
     probe: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
     column: impl Fn(Option<&Row>) -> Value + Send + Sync + 'static,
@@ -63,10 +64,10 @@ fn append_lookup_column(
 
 /// Rekeys records by their lookup key. The original key is carried in an additional last column.
 fn rekey_by_lookup_key(
-    events: &Events,
+    events: &RowStream,
     width: usize,
     probe: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
-) -> Events {
+) -> RowStream {
     events.flat_map(move |key, row| {
         let original_key = key.map_or(Value::Null, |key| Value::Bytes(key.as_slice().into()));
         row.as_ref().map(|row| (probe(row), Some(append_column(row, width, original_key))))
@@ -74,7 +75,7 @@ fn rekey_by_lookup_key(
 }
 
 /// Undoes [`rekey_by_lookup_key`].
-fn restore_original_key(events: &Events, width: usize) -> Events {
+fn restore_original_key(events: &RowStream, width: usize) -> RowStream {
     events.map(move |_, row| {
         let mut row = row.clone();
         match row.as_mut().map(|row| row.0.remove(width)) {

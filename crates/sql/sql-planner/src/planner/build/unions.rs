@@ -1,6 +1,6 @@
 //! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
-use super::{Builder, Events, Key, Rows, StreamOrTable};
+use super::{Builder, Key, RowStream, RowTable, StreamOrTable};
 use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
 use crate::planner::reader::split_window;
@@ -13,7 +13,7 @@ use streams_dsl::{KeyValueStore, Processor, ProcessorContext, Record, TaskError}
 impl Builder<'_> {
     /// Merges the rows of all queries. The result is a table if any of them is a table.
     pub(super) fn build_union(&mut self, plans: &[Plan]) -> StreamOrTable {
-        let mut flows: Vec<StreamOrTable> = plans.iter().map(|plan| self.query(plan)).collect();
+        let mut flows: Vec<StreamOrTable> = plans.iter().map(|plan| self.build_projected_query(plan)).collect();
         if flows.len() == 1 {
             return flows.remove(0);
         }
@@ -26,14 +26,18 @@ impl Builder<'_> {
             }),
         });
         let all = merge_streams(flows);
-        if is_table { StreamOrTable::Rows(all.to_table(self.store("rows"))) } else { StreamOrTable::Events(all) }
+        if is_table {
+            StreamOrTable::Rows(all.to_table(self.next_store_name("rows")))
+        } else {
+            StreamOrTable::Events(all)
+        }
     }
 
     /// Merges the rows of several tables under keys such as `2:"ann"`, made of the query's number and the row's
     /// original key.
     pub(super) fn build_keyed_union(&mut self, plans: &[Plan]) -> StreamOrTable {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
-            let StreamOrTable::Rows(rows) = self.query(plan) else {
+            let StreamOrTable::Rows(rows) = self.build_projected_query(plan) else {
                 unreachable!("the planner passes only tables here")
             };
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
@@ -47,7 +51,7 @@ impl Builder<'_> {
             rows.to_stream().map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
         });
         let all = merge_streams(changes);
-        StreamOrTable::Rows(with_key_column(&all.to_table(self.store("rows"))))
+        StreamOrTable::Rows(with_key_column(&all.to_table(self.next_store_name("rows"))))
     }
 
     /// Removes duplicates. A stream keeps the first of equal records; a table keeps one row for as long as any equal
@@ -57,7 +61,7 @@ impl Builder<'_> {
         let key_of = move |row: &Row| Some(row_to_json(row, &types).into_bytes());
         match self.build_relation(all) {
             StreamOrTable::Events(events) => {
-                let name = self.store("seen");
+                let name = self.next_store_name("seen");
                 let seen = self.topology.key_value_store(&name);
                 let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
                 StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKey { seen: seen.clone() }))
@@ -71,27 +75,27 @@ impl Builder<'_> {
         &mut self,
         flow: StreamOrTable,
         key_of: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
-    ) -> Rows {
-        let store = self.store("distinct");
+    ) -> RowTable {
+        let store = self.next_store_name("distinct");
         match flow {
             StreamOrTable::Events(events) => events.select_key(move |_, row| key_of(row.as_ref()?)).to_table(store),
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
                 let counts =
                     groups.aggregate(|| Row(vec![Value::BigInt(0)]), count_aggregator(1), count_aggregator(-1), store);
-                counts.filter(|_, state| count(state) > 0).map_values(|_, state| Row(state.0[1..].to_vec()))
+                counts.filter(|_, state| duplicate_count(state) > 0).map_values(|_, state| Row(state.0[1..].to_vec()))
             }
         }
     }
 }
 
-fn merge_streams(all: impl Iterator<Item = Events>) -> Events {
+fn merge_streams(all: impl Iterator<Item = RowStream>) -> RowStream {
     all.reduce(|all, events| all.merge(&events)).expect("a union should have at least one query")
 }
 
 /// Gives each stream record a unique key, so that a union with tables can treat the record as a table row that is never
 /// updated. The keys come from an in-memory counter, so they are not stable across restarts.
-fn assign_unique_keys(number: [u8; 2], events: &Events) -> Events {
+fn assign_unique_keys(number: [u8; 2], events: &RowStream) -> RowStream {
     let count = AtomicU64::new(0);
     events.map(move |_, row| {
         let sequence = count.fetch_add(1, Ordering::Relaxed).to_be_bytes();
@@ -100,7 +104,7 @@ fn assign_unique_keys(number: [u8; 2], events: &Events) -> Events {
 }
 
 /// Appends the key to each row as a string column.
-fn with_key_column(rows: &Rows) -> Rows {
+fn with_key_column(rows: &RowTable) -> RowTable {
     rows.map_values(|key: &Key, row: &Row| {
         Row(row.0.iter().cloned().chain([Value::text(String::from_utf8_lossy(key))]).collect())
     })
@@ -111,7 +115,7 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
     for (at, (value, ty)) in row.0.iter().zip(types).enumerate() {
         text.push_str(if at > 0 { "," } else { "" });
-        json::write(value, ty, TimeFormat::Numeric, &mut text);
+        json::write_value(value, ty, TimeFormat::Numeric, &mut text);
     }
     text + "]"
 }
@@ -119,10 +123,12 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
 /// Returns an aggregator that counts equal rows by adding `step` for each one. The aggregate state is the count
 /// followed by the row's columns.
 fn count_aggregator(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
-    move |_, row, state| Row([Value::BigInt(count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
+    move |_, row, state| {
+        Row([Value::BigInt(duplicate_count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
+    }
 }
 
-fn count(state: &Row) -> i64 {
+fn duplicate_count(state: &Row) -> i64 {
     state.0[0].as_i64().expect("the first state column should be the count")
 }
 

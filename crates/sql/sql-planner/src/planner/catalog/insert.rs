@@ -1,11 +1,11 @@
 //! Builds the records for `INSERT INTO .. VALUES`.
 
 use super::{Catalog, InsertedRecord};
-use crate::ast::{Expression, ExpressionKind as Written, Role};
+use crate::ast::{DeclaredColumnRole, Expression, ExpressionKind as Written};
 use crate::compile::Compiler;
 use crate::error::{Result, error_at};
 use crate::formats::Layout;
-use crate::limits::{VALUE_BYTES_MAX, size};
+use crate::limits::{VALUE_BYTES_MAX, value_size_bytes};
 use crate::names::Name;
 use crate::source::{PSEUDO_COLUMNS, Source};
 use crate::types::Type;
@@ -13,7 +13,7 @@ use crate::value::Value;
 use std::sync::Arc;
 
 impl Catalog {
-    pub(super) fn writable(&self, name: &Name) -> Result<Arc<Source>> {
+    pub(super) fn lookup_writable_source(&self, name: &Name) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
         if source.is_read_only {
             return error_at(name.position, format!("cannot write to {}: a SOURCE is read-only", name.text));
@@ -30,7 +30,7 @@ impl Catalog {
         columns: &[Name],
         values: &[Expression],
     ) -> Result<InsertedRecord> {
-        let into = self.writable(name)?;
+        let into = self.lookup_writable_source(name)?;
         let all: Vec<Name> =
             into.columns.iter().map(|column| Name { text: column.name.clone(), position: name.position }).collect();
         let columns = if columns.is_empty() { &all } else { columns };
@@ -40,7 +40,10 @@ impl Catalog {
                 format!("INSERT has {} columns but {} values", columns.len(), values.len()),
             );
         }
-        if let Some(column) = into.columns.iter().find(|column| matches!(column.role, Role::Headers | Role::Header(_)))
+        if let Some(column) = into
+            .columns
+            .iter()
+            .find(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
         {
             return error_at(name.position, format!("{} is a header column, which INSERT cannot write", column.name));
         }
@@ -55,7 +58,7 @@ impl Catalog {
                 None => return error_at(column.position, format!("{} has no column {}", name.text, column.text)),
             }
         }
-        let (keys, values) = row.split_at(into.keys());
+        let (keys, values) = row.split_at(into.key_column_count());
         if into.is_table && keys.iter().any(Value::is_null) {
             return error_at(
                 name.position,
@@ -64,7 +67,7 @@ impl Catalog {
         }
         // Serialize with a fresh copy of the layout. The source's own layout lives as long as the node, so it may not
         // know about schemas registered since the last insert.
-        let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).write(values);
+        let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).encode_for_topic(values);
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|reason| error_at(name.position, reason))?;
         let value = write(&into.value, values).or_else(|reason| error_at(name.position, reason))?;
@@ -79,7 +82,7 @@ impl Catalog {
         let value = match compiler.compile(written) {
             Ok(found) if found.ty != Type::String && crate::cast::is_castable(&found.ty, to) => {
                 let evaluated = found.eval_constant(written.pos)?;
-                let fits = size(&evaluated, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
+                let fits = value_size_bytes(&evaluated, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
                 let cast = fits.then(|| crate::cast::cast(&evaluated, &found.ty, to)).flatten();
                 match cast {
                     Some(cast) => cast,

@@ -1,7 +1,7 @@
 //! Read-only statements: `SHOW`, `DESCRIBE` and `EXPLAIN`.
 
 use super::{Catalog, ListingKind, StatementOutcome};
-use crate::ast::{Role, Statement};
+use crate::ast::{DeclaredColumnRole, Statement};
 use crate::error::{Result, error_at};
 use crate::functions;
 use crate::names::Name;
@@ -45,7 +45,9 @@ impl Catalog {
             "PROPERTIES" => pairs(ListingKind::Settings, vec!["Setting", "Value"], &self.settings),
             "VARIABLES" => pairs(ListingKind::Variables, vec!["Variable", "Value"], &self.variables),
             "FUNCTIONS" => {
-                let scalars = functions::ALL.iter().flat_map(|all| all.iter().map(|one| (one.name, one.description)));
+                let scalars = functions::FUNCTIONS_BY_CATEGORY
+                    .iter()
+                    .flat_map(|all| all.iter().map(|one| (one.name, one.description)));
                 let aggregates = crate::aggregates::ALL_AGGREGATES.iter().map(|one| (one.name, one.description));
                 let mut rows: Vec<Vec<String>> =
                     scalars.chain(aggregates).map(|(name, object_type)| vec![text(name), text(object_type)]).collect();
@@ -73,11 +75,11 @@ impl Catalog {
         let source = self.lookup_source(name)?;
         let row = |column: &DeclaredColumn| {
             let role = match &column.role {
-                Role::Key | Role::PrimaryKey if source.is_table => "primary key".to_owned(),
-                Role::Key | Role::PrimaryKey => "key".to_owned(),
-                Role::Value => String::new(),
-                Role::Headers => "headers".to_owned(),
-                Role::Header(name) => format!("header {name}"),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if source.is_table => "primary key".to_owned(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => "key".to_owned(),
+                DeclaredColumnRole::Value => String::new(),
+                DeclaredColumnRole::Headers => "headers".to_owned(),
+                DeclaredColumnRole::Header(name) => format!("header {name}"),
             };
             vec![column.name.clone(), column.data_type.to_string(), role]
         };

@@ -1,7 +1,7 @@
 //! Persistent queries: derives the output stream or table, and how results are serialized to its topic.
 
 use super::{Catalog, StatementOutcome};
-use crate::ast::{Create, Role, Select};
+use crate::ast::{CreateHeader, DeclaredColumnRole, Select};
 use crate::cast::is_implicit_cast;
 use crate::compile::cast_to;
 use crate::error::{Result, error_at};
@@ -9,8 +9,8 @@ use crate::expr::Expr;
 use crate::formats::{Format, KeyOrValue};
 use crate::names::Name;
 use crate::planner::plan::{Plan, key_format};
-use crate::planner::query::{OutputKey, PersistentQuery, Writer};
-use crate::planner::relation::Node;
+use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
+use crate::planner::relation::RelationNode;
 use crate::source::{DeclaredColumn, Source, Subject, WithOptions};
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Catalog {
         Ok(plan)
     }
 
-    pub(super) fn create_as(&mut self, create: &Create, select: &Select, text: &str) -> Result<StatementOutcome> {
+    pub(super) fn create_as(&mut self, create: &CreateHeader, select: &Select, text: &str) -> Result<StatementOutcome> {
         let plan = self.plan_persistent(select)?;
         let name = &create.name;
         match (create.is_table, plan.is_table()) {
@@ -47,7 +47,7 @@ impl Catalog {
             }
             _ => {}
         }
-        let is_one_table = create.is_table && matches!(plan.relation.node, Node::Source(..));
+        let is_one_table = create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
         if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
             return error_at(
                 name.position,
@@ -57,8 +57,8 @@ impl Catalog {
         if self.should_keep_existing(create)? {
             return Ok(StatementOutcome::Done(format!("{} already exists", name.text)));
         }
-        let (created, plan, writer) = self.sink(create, select, plan)?;
-        let into = self.register(create, created)?;
+        let (created, plan, writer) = self.derive_sink(create, select, plan)?;
+        let into = self.register_source(create, created)?;
         Ok(StatementOutcome::Persistent(Arc::new(PersistentQuery::new(
             if create.is_table { "CTAS" } else { "CSAS" },
             text,
@@ -69,12 +69,17 @@ impl Catalog {
     }
 
     /// Derives a query's output stream or table and the writer for its records.
-    fn sink(&self, create: &Create, select: &Select, mut plan: Plan) -> Result<(Source, Plan, Writer)> {
+    fn derive_sink(
+        &self,
+        create: &CreateHeader,
+        select: &Select,
+        mut plan: Plan,
+    ) -> Result<(Source, Plan, ResultWriter)> {
         let (name, defaults) = (&create.name, self.format_defaults()?);
         let options = WithOptions::new(name.position, &create.settings)?;
         let key_indexes = plan.selected_keys(select.pos)?;
         let first = plan.relation.first_source.clone();
-        let column = |role: Role| {
+        let column = |role: DeclaredColumnRole| {
             move |column: &crate::planner::plan::ResultColumn| DeclaredColumn {
                 name: column.name.clone(),
                 data_type: column.value.ty.clone(),
@@ -89,12 +94,12 @@ impl Catalog {
                 "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key",
             );
         }
-        let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(Role::Key));
+        let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Key));
         let columns: Vec<DeclaredColumn> =
-            keys.chain(values.iter().map(|at| &plan.columns[*at]).map(column(Role::Value))).collect();
+            keys.chain(values.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Value))).collect();
         let key_format = match options.format(true)? {
             Some(Format::None) if key_indexes.is_empty() => Format::None,
-            Some(format) if key_indexes.is_empty() && options.text("KEY_FORMAT").is_some() => {
+            Some(format) if key_indexes.is_empty() && options.string_option("KEY_FORMAT").is_some() => {
                 let hint = "the result has no key; remove KEY_FORMAT";
                 return error_at(
                     options.position_of("KEY_FORMAT"),
@@ -108,7 +113,7 @@ impl Catalog {
             (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
             (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
         };
-        let topic = options.text("KAFKA_TOPIC").map_or_else(
+        let topic = options.string_option("KAFKA_TOPIC").map_or_else(
             || format!("{}{}", self.setting_value("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
             str::to_owned,
         );
@@ -126,25 +131,29 @@ impl Catalog {
             topic,
             topic_settings: options.topic_settings(create.is_table && plan.windowing().is_none())?,
             is_read_only: false,
-            time: options.time(&columns)?,
+            time: options.parse_time_column(&columns)?,
             columns,
             key,
             value,
             window: plan.windowing(),
         };
-        let writer = writer(&mut plan, &source, &key_indexes, &values);
+        let writer = create_sink_writer(&mut plan, &source, &key_indexes, &values);
         Ok((source, plan, writer))
     }
 
     pub(super) fn insert_select(&mut self, name: &Name, select: &Select, text: &str) -> Result<StatementOutcome> {
-        let into = self.writable(name)?;
+        let into = self.lookup_writable_source(name)?;
         if into.is_table {
             return error_at(
                 name.position,
                 format!("{} is a table, which only one query can write; INSERT INTO requires a stream", name.text),
             );
         }
-        if into.columns.iter().any(|column| matches!(column.role, Role::Headers | Role::Header(_))) {
+        if into
+            .columns
+            .iter()
+            .any(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
+        {
             return error_at(name.position, format!("{} has header columns, which a query cannot write", name.text));
         }
         let mut plan = self.plan_persistent(select)?;
@@ -154,7 +163,7 @@ impl Catalog {
         let key_indexes = plan.selected_keys(select.pos)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !key_indexes.contains(at)).collect();
         // Widen numbers to the stream's column types.
-        for (at, target) in values.iter().zip(&into.columns[into.keys()..]) {
+        for (at, target) in values.iter().zip(&into.columns[into.key_column_count()..]) {
             let value = &mut plan.columns[*at].value;
             if value.ty.is_number() && is_implicit_cast(&value.ty, &target.data_type) {
                 *value = cast_to(value.clone(), &target.data_type);
@@ -163,25 +172,25 @@ impl Catalog {
         let selected =
             key_indexes.iter().chain(&values).map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.ty));
         let target = into.columns.iter().map(|column| (&column.name, &column.data_type));
-        if key_indexes.len() != into.keys() || !selected.clone().eq(target) {
+        if key_indexes.len() != into.key_column_count() || !selected.clone().eq(target) {
             let selected: Vec<String> = selected.map(|(name, ty)| format!("{name} {ty}")).collect();
             return error_at(
                 select.pos,
                 format!(
                     "schema mismatch: {} has {}, but the query produces {}",
                     name.text,
-                    into.schema(),
+                    into.format_columns(),
                     selected.join(", ")
                 ),
             );
         }
-        let writer = writer(&mut plan, &into, &key_indexes, &values);
+        let writer = create_sink_writer(&mut plan, &into, &key_indexes, &values);
         Ok(StatementOutcome::Persistent(Arc::new(PersistentQuery::new("INSERTQUERY", text, plan, into, writer))))
     }
 }
 
 /// Creates the writer that converts a plan's results to records of `into`.
-fn writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], values: &[usize]) -> Writer {
+fn create_sink_writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], values: &[usize]) -> ResultWriter {
     let values: Vec<Expr> = values.iter().map(|at| plan.columns[*at].value.clone()).collect();
     let time = into.time.as_ref().and_then(|time| {
         let column = plan.columns.iter().find(|column| column.name == time.name)?;
@@ -197,5 +206,5 @@ fn writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], values: &[usize
     };
     let (keys, window) = (plan.result_keys(), plan.windowing());
     plan.mark_used_columns(values.iter().chain(time.iter().map(|(column, _)| column)).cloned().collect());
-    Writer { key, values, value: into.value.clone(), time, keys, window }
+    ResultWriter { key, values, value: into.value.clone(), time, keys, window }
 }

@@ -14,7 +14,7 @@ use crate::value::Value;
 
 /// Returns whether an expression contains an aggregate function.
 pub(super) fn has_aggregate(written: &Expression) -> bool {
-    let mut has = matches!(&written.kind, Written::Call { name, .. } if aggregates::find(name).is_some());
+    let mut has = matches!(&written.kind, Written::Call { name, .. } if aggregates::find_aggregate(name).is_some());
     written.for_each_child(&mut |part| has |= has_aggregate(part));
     has
 }
@@ -41,9 +41,9 @@ impl Plan {
     pub(crate) fn empty_input_row(&self) -> Option<Vec<Value>> {
         let group = self.group.as_ref().filter(|group| group.group_exprs.is_empty() && group.window.is_none())?;
         let mut row = empty_row(2);
-        row.extend(group.aggregates.iter().map(|call| call.result(&call.start())));
+        row.extend(group.aggregates.iter().map(|call| call.result(&call.initial_state())));
         let passes = group.having.as_ref().is_none_or(|having| having.is_true(&row));
-        passes.then(|| self.output_exprs.iter().map(|column| column.value(&row)).collect())
+        passes.then(|| self.output_exprs.iter().map(|column| column.eval_or_null(&row)).collect())
     }
 }
 
@@ -70,7 +70,7 @@ impl GroupCompiler<'_> {
         name: &str,
         arguments: &[Expression],
     ) -> Result<Expr> {
-        let Some(aggregate) = aggregates::find(name) else {
+        let Some(aggregate) = aggregates::find_aggregate(name) else {
             return error_at(written.pos, "this is not an aggregate function");
         };
         if self.is_table && !aggregate.can_retract {
@@ -81,8 +81,9 @@ impl GroupCompiler<'_> {
             return error_at(written.pos, format!("the arguments of {name} cannot contain an aggregate"));
         }
         let arguments = arguments.iter().map(|argument| compiler.compile(argument)).collect::<Result<Vec<_>>>()?;
-        let call = AggregateCall::new(written.pos, aggregate, arguments, |name| self.sources.limit(name))?;
-        Ok(self.add(call))
+        let call =
+            AggregateCall::new(written.pos, aggregate, arguments, |name| self.sources.aggregate_size_limit(name))?;
+        Ok(self.add_aggregate_column(call))
     }
 }
 
@@ -90,8 +91,8 @@ impl GroupCompiler<'_> {
     /// Adds `COUNT(*) > 0` to the `HAVING` condition. When all rows of a group have moved to other groups, the empty
     /// group stays in the table, but it must not appear in query results.
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
-        let count = AggregateCall::new(at, aggregates::COUNT, Vec::new(), |_| None)?;
-        let count = self.add(count);
+        let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, Vec::new(), |_| None)?;
+        let count = self.add_aggregate_column(count);
         let none = Expr::literal(Value::BigInt(0), Type::BigInt);
         let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(none));
         let has_rows = Expr { kind, ty: Type::Boolean };
@@ -102,7 +103,7 @@ impl GroupCompiler<'_> {
     }
 
     /// Returns the column of an aggregate in the grouped row. Identical calls share one column.
-    fn add(&mut self, call: AggregateCall) -> Expr {
+    fn add_aggregate_column(&mut self, call: AggregateCall) -> Expr {
         let known = self.aggregates.iter().position(|known| *known == call);
         let (at, ty) = (known.unwrap_or(self.aggregates.len()), call.input_type.clone());
         if known.is_none() {
@@ -115,7 +116,7 @@ impl GroupCompiler<'_> {
 impl CallResolver for GroupCompiler<'_> {
     fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
         if let Written::Call { name, arguments, .. } = &written.kind {
-            if aggregates::find(name).is_some() {
+            if aggregates::find_aggregate(name).is_some() {
                 return self.compile_aggregate(compiler, written, name, arguments).map(Some);
             }
             if crate::functions::find(name).is_some_and(|function| function.is_table_function) {
@@ -206,10 +207,10 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
 fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
     let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
     let mut key = Layout::for_keys(format, columns);
-    if key.format == Format::None || key.check(at, true).is_err() {
+    if key.format == Format::None || key.check_columns_supported(at, true).is_err() {
         key.format = Format::Json;
     }
-    key.check(at, true)?;
+    key.check_columns_supported(at, true)?;
     Ok(key)
 }
 
@@ -270,7 +271,7 @@ pub(super) fn plan_grouped(
     let group =
         GroupByStep { group_exprs, is_keyed_by_group, keeps_nulls, key, aggregates, window, emits_final, having };
     let limit = select.limit;
-    let (rows, output_exprs, skipped_records) = (Vec::new(), Vec::new(), Default::default());
+    let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {
         relation,
         filter,
@@ -282,6 +283,6 @@ pub(super) fn plan_grouped(
         order_by,
         limit,
         output_exprs,
-        skipped_records,
+        skipped_record_count,
     })
 }

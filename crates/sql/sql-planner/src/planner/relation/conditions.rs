@@ -10,8 +10,8 @@ use crate::types::Type;
 /// The conjuncts of an `ON` clause.
 pub(super) struct JoinConditions<'a> {
     sources: &'a dyn SourceResolver,
-    left: &'a [Column],
-    right: &'a [Column],
+    left_columns: &'a [Column],
+    right_columns: &'a [Column],
     all_columns: Vec<Column>,
     /// The pairs of expressions that the `ON` clause compares with `=`. Each pair has one expression over the left row
     /// and one over the right row.
@@ -23,24 +23,24 @@ pub(super) struct JoinConditions<'a> {
 }
 
 impl<'a> JoinConditions<'a> {
-    pub(super) fn read(
+    pub(super) fn analyze(
         sources: &'a dyn SourceResolver,
-        left: &'a Relation,
-        right: &'a Relation,
+        left_columns: &'a Relation,
+        right_columns: &'a Relation,
         on: &Expression,
     ) -> Result<JoinConditions<'a>> {
-        let all_columns = [&left.columns[..], &right.columns[..]].concat();
-        let (left, right) = (&left.columns[..], &right.columns[..]);
+        let all_columns = [&left_columns.columns[..], &right_columns.columns[..]].concat();
+        let (left_columns, right_columns) = (&left_columns.columns[..], &right_columns.columns[..]);
         let mut found = JoinConditions {
             sources,
-            left,
-            right,
+            left_columns,
+            right_columns,
             all_columns,
             equi_pairs: Vec::new(),
             residual: Vec::new(),
             non_equi_reason: None,
         };
-        found.add(on)?;
+        found.add_condition(on)?;
         match found.non_equi_reason.take().filter(|_| found.equi_pairs.is_empty()) {
             Some(reason) => Err(reason),
             None => Ok(found),
@@ -51,10 +51,10 @@ impl<'a> JoinConditions<'a> {
         Compiler::new(columns, self.sources.types(), self.sources.clock())
     }
 
-    fn add(&mut self, on: &Expression) -> Result<()> {
+    fn add_condition(&mut self, on: &Expression) -> Result<()> {
         if let Written::Binary(BinaryOp::And, a, b) = &on.kind {
-            self.add(a)?;
-            return self.add(b);
+            self.add_condition(a)?;
+            return self.add_condition(b);
         }
         match self.compile_equi_pair(on) {
             Ok(pair) => self.equi_pairs.push(pair),
@@ -76,11 +76,12 @@ impl<'a> JoinConditions<'a> {
             (0, 1) => (a, b),
             (1, 0) => (b, a),
             (side, _) => {
-                let name = if side == 0 { &self.right[0].table } else { &self.left[0].table };
+                let name = if side == 0 { &self.right_columns[0].table } else { &self.left_columns[0].table };
                 return error_at(on.pos, format!("both sides of = refer to the same source; one must refer to {name}"));
             }
         };
-        let (left, right) = (self.compiler(self.left).compile(a)?, self.compiler(self.right).compile(b)?);
+        let (left, right) =
+            (self.compiler(self.left_columns).compile(a)?, self.compiler(self.right_columns).compile(b)?);
         let Some(common) = left.ty.common_supertype(&right.ty).filter(|common| *common != Type::Null) else {
             return error_at(on.pos, format!("cannot compare {} with {}; CAST one of them", left.ty, right.ty));
         };
@@ -95,8 +96,8 @@ impl<'a> JoinConditions<'a> {
     fn side_of(&self, written: &Expression) -> Result<usize> {
         let (mut is_left, mut is_right) = (false, false);
         self.compiler(&self.all_columns).compile(written)?.for_each_column(&mut |at| {
-            is_left |= at < self.left.len();
-            is_right |= at >= self.left.len();
+            is_left |= at < self.left_columns.len();
+            is_right |= at >= self.left_columns.len();
         });
         match (is_left, is_right) {
             (true, false) => Ok(0),
@@ -121,7 +122,7 @@ impl<'a> JoinConditions<'a> {
         }
         let found: Option<Vec<[Expr; 2]>> = found.into_iter().collect();
         let Some(found) = found.filter(|found| !found.is_empty()) else { return };
-        let width = self.left.len();
+        let width = self.left_columns.len();
         let equal = |[left, right]: [Expr; 2]| Expr {
             kind: ExprKind::Compare(ComparisonOp::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
             ty: Type::Boolean,

@@ -1,6 +1,6 @@
 //! Relations built from subqueries in `FROM` and from unions.
 
-use super::{Node, Relation, SourceResolver};
+use super::{Relation, RelationNode, SourceResolver};
 use crate::ast::{FromClause, Select};
 use crate::cast::is_implicit_cast;
 use crate::compile::{Column, ColumnRole};
@@ -8,7 +8,7 @@ use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind};
 use crate::formats::{Format, Layout};
 use crate::names::Name;
-use crate::planner::plan::{Plan, ResultColumn, plan};
+use crate::planner::plan::{Plan, ResultColumn, plan_query};
 use crate::types::Type;
 
 impl Relation {
@@ -20,8 +20,8 @@ impl Relation {
     ) -> Result<Relation> {
         let mut plans: Vec<Plan> = Vec::new();
         for select in &from.queries {
-            check(select)?;
-            let mut plan = plan(sources, select, false)?;
+            reject_outermost_only_clauses(select)?;
+            let mut plan = plan_query(sources, select, false)?;
             if let Some(first) = plans.first() {
                 plan.columns = cast_union_columns(select.pos, &first.columns, &plan.columns)?;
             }
@@ -52,7 +52,7 @@ impl Relation {
         let columns = first.columns.iter().enumerate().map(column).collect();
         let (is_table, source) = (plans.iter().any(Plan::is_table), first.relation.first_source.clone());
         let is_keyed_union = is_persistent && plans.len() > 1 && plans.iter().all(Plan::is_table);
-        let node = if is_keyed_union { Node::KeyedUnion(plans) } else { Node::Queries(plans) };
+        let node = if is_keyed_union { RelationNode::KeyedUnion(plans) } else { RelationNode::Queries(plans) };
         let relation = Relation { columns, is_table, key, window, keys, first_source: source, node };
         Ok(if is_keyed_union { relation.with_synthetic_key() } else { relation })
     }
@@ -64,7 +64,7 @@ impl Relation {
         let columns = all.columns.iter().map(|column| Column { role: ColumnRole::Value, ..column.clone() }).collect();
         let (is_table, first_source, key) =
             (all.is_table, all.first_source.clone(), Layout::for_keys(Format::None, Vec::new()));
-        let node = Node::Distinct(Box::new(all));
+        let node = RelationNode::Distinct(Box::new(all));
         let relation = Relation { columns, is_table, key, window: None, keys: Vec::new(), first_source, node };
         Ok(if is_table { relation.with_synthetic_key() } else { relation })
     }
@@ -85,13 +85,13 @@ impl Relation {
     /// for each stream record, and the generated keys are not stable across restarts.
     pub(crate) fn has_stream_table_union(&self) -> bool {
         let is_mixed = |plans: &[Plan]| plans.iter().any(|plan| plan.is_table() != self.is_table);
-        matches!(&self.node, Node::Queries(plans) if is_mixed(plans))
+        matches!(&self.node, RelationNode::Queries(plans) if is_mixed(plans))
             || self.children().into_iter().any(Relation::has_stream_table_union)
     }
 }
 
 /// Rejects clauses that are allowed only in the outermost query.
-fn check(select: &Select) -> Result<()> {
+fn reject_outermost_only_clauses(select: &Select) -> Result<()> {
     if let Some((by, _)) = select.order_by.first() {
         return error_at(by.pos, "ORDER BY applies only to the final result; move it to the end");
     }

@@ -5,7 +5,7 @@
 //!
 //! Queries that terminate do not use this module: their subqueries are evaluated first and replaced by their rows.
 
-use super::{Node, Relation, SourceResolver};
+use super::{Relation, RelationNode, SourceResolver};
 use crate::ast::{Expression, ExpressionKind as Written, FromClause, Select};
 use crate::compile::{Column, ColumnRole, Compiler, cast_to};
 use crate::error::{Result, error_at};
@@ -38,7 +38,7 @@ pub(crate) enum SubqueryLookup {
         key: Layout,
         /// The expression by which the subquery's rows are deduplicated. `None` if the subquery selects a table's key,
         /// in which case that table is looked up directly.
-        distinct: Option<Expr>,
+        dedup_expr: Option<Expr>,
     },
     /// A scalar subquery: the new column is the value of the only row, or `default` while there is none.
     Scalar { key: Key, default: Value },
@@ -75,7 +75,7 @@ impl Relation {
 
     fn with_subquery(self, sources: &dyn SourceResolver, written: &Expression, name: String) -> Result<Relation> {
         let (value, select) = written.as_subquery().expect("the expression should be a subquery");
-        let inner = inner(sources, written.pos, select)?;
+        let inner = plan_subquery_relation(sources, written.pos, select)?;
         let (lookup, sql_type) = match value {
             Some(value) => {
                 let compiled = Compiler::new(&self.columns, sources.types(), sources.clock()).compile(value)?;
@@ -87,7 +87,7 @@ impl Relation {
         columns.push(Column { table: String::new(), name, sql_type, role: ColumnRole::Pseudo });
         let (key, keys, first_source) = (self.key.clone(), self.keys.clone(), self.first_source.clone());
         let (is_table, window) = (self.is_table, self.window);
-        let node = Node::Subquery(Box::new(Subquery { outer: self, inner, lookup }));
+        let node = RelationNode::Subquery(Box::new(Subquery { outer: self, inner, lookup }));
         Ok(Relation { node, columns, is_table, key, window, keys, first_source })
     }
 }
@@ -115,7 +115,7 @@ impl Subquery {
     }
 }
 
-fn inner(sources: &dyn SourceResolver, position: usize, select: &Select) -> Result<Relation> {
+fn plan_subquery_relation(sources: &dyn SourceResolver, position: usize, select: &Select) -> Result<Relation> {
     let from = FromClause::queries(Name { text: "QUERY".to_owned(), position }, vec![select.clone()]);
     let inner = Relation::from_queries(sources, &from, false)?;
     match inner.columns.len() {
@@ -132,16 +132,18 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
     let value = cast_to(value, &common);
     let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
     if is_key && item.ty == common {
-        return Ok(SubqueryLookup::Contains { value, key: inner.key.clone(), distinct: None });
+        return Ok(SubqueryLookup::Contains { value, key: inner.key.clone(), dedup_expr: None });
     }
     let key = Layout::for_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
-    Ok(SubqueryLookup::Contains { value, key, distinct: Some(cast_to(item, &common)) })
+    Ok(SubqueryLookup::Contains { value, key, dedup_expr: Some(cast_to(item, &common)) })
 }
 
 /// Plans a scalar subquery. A continuous query cannot fail when a second row arrives, so the statement itself must
 /// guarantee at most one row.
 fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
-    let Node::Queries(plans) = &inner.node else { unreachable!("a subquery should be planned as a Queries node") };
+    let RelationNode::Queries(plans) = &inner.node else {
+        unreachable!("a subquery should be planned as a Queries node")
+    };
     let plan = &plans[0];
     if plan.group.as_ref().is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none()) {
         let default = plan.empty_input_row().and_then(|row| row.into_iter().next()).unwrap_or_default();

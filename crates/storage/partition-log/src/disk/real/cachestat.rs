@@ -21,11 +21,11 @@ struct Range {
 #[repr(C)]
 #[derive(Default)]
 struct PageCacheStats {
-    cached: u64,
-    dirty: u64,
-    writeback: u64,
-    evicted: u64,
-    recently_evicted: u64,
+    cached_pages: u64,
+    dirty_pages: u64,
+    writeback_pages: u64,
+    evicted_pages: u64,
+    recently_evicted_pages: u64,
 }
 
 /// Returns whether all pages of a range are in the page cache, or `None` if the kernel lacks the system call or a
@@ -45,5 +45,5 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
         return None;
     }
     let pages = (position + len as u64).div_ceil(page) - position / page;
-    Some(counts.cached >= pages)
+    Some(counts.cached_pages >= pages)
 }

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Bytes freed per step.
-const STEP_BYTES: u64 = 1 << 20;
+const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 
 /// Removes a file.
 pub(super) fn remove_file(path: &Path) -> io::Result<()> {
@@ -31,11 +31,11 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(path)
 }
 
-/// Opens the file for incremental truncation if it is larger than `STEP_BYTES`. Returns `None` if the file is smaller
+/// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is smaller
 /// or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
     let allocated = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
-    if allocated > STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
+    if allocated > TRUNCATE_STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
 }
 
 /// Frees the blocks of an unlinked file by truncating it in small steps. Does nothing if the file still has another
@@ -45,12 +45,12 @@ fn free_blocks(file: &File) -> io::Result<()> {
     if left.nlink() > 0 {
         return Ok(());
     }
-    (0..left.len().div_ceil(STEP_BYTES)).rev().try_for_each(|step| file.set_len(step * STEP_BYTES))
+    (0..left.len().div_ceil(TRUNCATE_STEP_BYTES)).rev().try_for_each(|step| file.set_len(step * TRUNCATE_STEP_BYTES))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{STEP_BYTES, open_if_large, remove_dir_all, remove_file};
+    use super::{TRUNCATE_STEP_BYTES, open_if_large, remove_dir_all, remove_file};
     use std::os::unix::fs::MetadataExt;
     use test_util::TempDir;
 
@@ -58,7 +58,7 @@ mod tests {
     fn large_file_blocks_are_freed_even_if_still_open() {
         let dir = TempDir::new("removal");
         let path = dir.join("large");
-        std::fs::write(&path, vec![7; 3 * STEP_BYTES as usize + 1]).unwrap();
+        std::fs::write(&path, vec![7; 3 * TRUNCATE_STEP_BYTES as usize + 1]).unwrap();
         let file = open_if_large(&path).expect("the file should count as large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
@@ -69,7 +69,7 @@ mod tests {
     fn removal_does_not_truncate_file_with_another_hard_link() {
         let dir = TempDir::new("links");
         let (segments, backup) = (dir.join("topic-0"), dir.join("backup"));
-        let bytes = vec![7; 2 * STEP_BYTES as usize];
+        let bytes = vec![7; 2 * TRUNCATE_STEP_BYTES as usize];
         std::fs::create_dir(&segments).unwrap();
         std::fs::write(segments.join("large"), &bytes).unwrap();
         std::fs::hard_link(segments.join("large"), &backup).unwrap();

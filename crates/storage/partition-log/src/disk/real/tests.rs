@@ -1,4 +1,4 @@
-use super::{PROBE_BYTES, RealDisk};
+use super::{CACHE_PROBE_STRIDE_BYTES, RealDisk};
 use crate::{Disk, OpenMode};
 use rustix::fs::Advice;
 use std::os::fd::AsFd;
@@ -9,7 +9,7 @@ fn read_ahead_reloads_range_evicted_from_page_cache() {
     let dir = TempDir::new("cold");
     assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "a missing file should not be created");
     let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
-    let bytes = vec![7; 5 * PROBE_BYTES + 77];
+    let bytes = vec![7; 5 * CACHE_PROBE_STRIDE_BYTES + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
     assert!(file.is_in_memory(0, bytes.len()), "data that was just written should be cached");
     file.sync_data().unwrap();
@@ -64,10 +64,10 @@ fn modified_returns_last_write_time() {
     let file = std::fs::File::create(&path).unwrap();
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(1_234_567);
     file.set_modified(time).unwrap();
-    assert_eq!(disk.modified(&path).unwrap(), types::Timestamp(1_234_567));
+    assert_eq!(disk.modified_time(&path).unwrap(), types::Timestamp(1_234_567));
     disk.open(&path, OpenMode::Write).unwrap().write_all_at(&[b"more"], 0).unwrap();
-    assert!(disk.modified(&path).unwrap() > types::Timestamp(1_234_567));
-    disk.modified(&dir.join("none")).unwrap_err();
+    assert!(disk.modified_time(&path).unwrap() > types::Timestamp(1_234_567));
+    disk.modified_time(&dir.join("none")).unwrap_err();
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn large_writes_are_split_at_slice_boundaries_without_short_pieces() {
     let split = |kib: u64, len_kib: usize| {
         let (mut done, mut lens) = (0, Vec::new());
         while done < len_kib << 10 {
-            let len = super::slice_len((kib << 10) + done as u64, (len_kib << 10) - done);
+            let len = super::next_write_len((kib << 10) + done as u64, (len_kib << 10) - done);
             lens.push(len >> 10);
             done += len;
         }

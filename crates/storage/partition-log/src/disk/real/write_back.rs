@@ -7,10 +7,10 @@ use std::io;
 use std::os::fd::AsRawFd;
 
 /// Starts the write-back without waiting.
-pub(super) const WRITE: libc::c_uint = libc::SYNC_FILE_RANGE_WRITE;
+pub(super) const START_WRITE_FLAGS: libc::c_uint = libc::SYNC_FILE_RANGE_WRITE;
 /// Waits until the device has accepted the range.
-pub(super) const WRITE_AND_WAIT: libc::c_uint =
-    libc::SYNC_FILE_RANGE_WAIT_BEFORE | WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+pub(super) const WRITE_AND_WAIT_FLAGS: libc::c_uint =
+    libc::SYNC_FILE_RANGE_WAIT_BEFORE | START_WRITE_FLAGS | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
 /// Implements [`crate::DiskFile::write_back`]. If a sandbox blocks the system call, nothing is written here, and the
 /// next sync writes all dirty pages instead.

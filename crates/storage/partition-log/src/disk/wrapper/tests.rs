@@ -2,7 +2,7 @@
 //! implementation, so the target records the calls it receives.
 
 use super::{DiskFileWrapper, DiskWrapper};
-use crate::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FaultyMemDisk, OpenMode};
+use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FaultyMemDisk, OpenMode};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
@@ -29,16 +29,16 @@ impl Disk for CallRecorder {
     fn create_dir(&self, _path: &Path) -> io::Result<()> {
         self.record_call("create_dir", ())
     }
-    fn list(&self, _path: &Path) -> io::Result<Vec<Entry>> {
+    fn list_entries(&self, _path: &Path) -> io::Result<Vec<DirEntry>> {
         self.record_call("list", Vec::new())
     }
-    fn names(&self, _path: &Path) -> io::Result<Vec<(String, bool)>> {
+    fn list_names(&self, _path: &Path) -> io::Result<Vec<(String, bool)>> {
         self.record_call("names", Vec::new())
     }
     fn file_len(&self, _path: &Path) -> io::Result<u64> {
         self.record_call("file_len", 0)
     }
-    fn modified(&self, _path: &Path) -> io::Result<Timestamp> {
+    fn modified_time(&self, _path: &Path) -> io::Result<Timestamp> {
         self.record_call("modified", Timestamp::NONE)
     }
     fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
@@ -126,10 +126,10 @@ fn every_disk_call_is_forwarded() {
     disk.open(path, OpenMode::Read).unwrap();
     disk.open_segment(path, OpenMode::Read).unwrap();
     disk.create_dir(path).unwrap();
-    disk.list(path).unwrap();
-    disk.names(path).unwrap();
+    disk.list_entries(path).unwrap();
+    disk.list_names(path).unwrap();
     disk.file_len(path).unwrap();
-    disk.modified(path).unwrap();
+    disk.modified_time(path).unwrap();
     disk.rename(path, path).unwrap();
     disk.remove_file(path).unwrap();
     disk.remove_dir_all(path).unwrap();

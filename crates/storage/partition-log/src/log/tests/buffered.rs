@@ -5,30 +5,31 @@ use crate::{DiskFile, DiskFileWrapper, OpenFile, UnsyncedWrite};
 use std::io;
 use std::sync::Mutex;
 
-fn buffer(log: &mut Log, batches: usize) {
+fn append_buffered_batches(log: &mut Log, batches: usize) {
     for _ in 0..batches {
-        let bytes = batch(log.log_end().0, 1, 4);
-        log.append_buffered(Timestamp(5_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+        let bytes = build_batch(log.log_end().0, 1, 4);
+        log.append_buffered(Timestamp(5_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0))
+            .unwrap();
     }
 }
 
 fn segment_file_len(disk: &FaultyMemDisk) -> u64 {
-    disk.file_len(&Path::new(DIR).join("00000000000000000000.log")).unwrap()
+    disk.file_len(&Path::new(PARTITION_DIR).join("00000000000000000000.log")).unwrap()
 }
 
 #[test]
 fn buffered_batches_take_one_write_and_are_durable_after_commit() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    buffer(&mut log, 1);
+    append_buffered_batches(&mut log, 1);
     assert_eq!(segment_file_len(&disk), log.size_bytes());
-    let before = disk.operations();
-    buffer(&mut log, 9);
+    let before = disk.operation_count();
+    append_buffered_batches(&mut log, 9);
     let ticket = log.prepare_sync().unwrap().unwrap();
-    assert_eq!(disk.operations() - before, 1);
-    commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
-    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
-    assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
+    assert_eq!(disk.operation_count() - before, 1);
+    commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).unwrap();
+    let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
+    assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
 }
 
 /// A producer with `acks=1` is acknowledged as soon as its unbuffered append returns. All earlier buffered batches must
@@ -37,14 +38,14 @@ fn buffered_batches_take_one_write_and_are_durable_after_commit() {
 fn buffered_batches_are_written_on_read_unbuffered_append_roll_or_flush() {
     let uses: [fn(&mut Log); 4] = [
         assert_values_match_offsets,
-        |log| _ = append(log, 1, 4),
+        |log| _ = append_batch(log, 1, 4),
         |log| log.roll().unwrap(),
         |log| log.flush().unwrap(),
     ];
     for use_log in uses {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
-        buffer(&mut log, 5);
+        append_buffered_batches(&mut log, 5);
         assert!(segment_file_len(&disk) < log.size_bytes());
         use_log(&mut log);
         assert_eq!(segment_file_len(&disk), log.size_bytes());
@@ -58,13 +59,13 @@ fn buffered_batches_are_written_on_read_unbuffered_append_roll_or_flush() {
 fn commit_fails_after_a_read_failed_to_write_buffered_batches() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    buffer(&mut log, 5);
+    append_buffered_batches(&mut log, 5);
     disk.fail_after(Some(0));
     assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
     disk.fail_after(None);
-    let before = disk.operations();
+    let before = disk.operation_count();
     assert_eq!(log.prepare_sync().unwrap_err().action, "append to");
-    assert_eq!(disk.operations(), before);
+    assert_eq!(disk.operation_count(), before);
 }
 
 /// A file that records write-back and drop requests, and fails the write-back at position `fails_at`.
@@ -108,7 +109,7 @@ fn only_low_priority_commit_writes_data_back_in_slices() {
             key: None,
             is_low_priority,
         };
-        let is_committed = commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
+        let is_committed = commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
         ticket.evict_from_cache();
         (is_committed, watched.calls.lock().unwrap().clone())
     };
@@ -138,7 +139,7 @@ fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
         key: None,
         is_low_priority: true,
     };
-    commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
+    commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let slices = [("write back", 0, 256), ("write back", 256, 256), ("write back", 512, 88)];
     assert_eq!(*watched.calls.lock().unwrap(), slices);
 }

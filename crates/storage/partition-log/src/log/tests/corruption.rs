@@ -4,7 +4,7 @@
 //! As in Kafka, a batch's CRC does not cover its base offset and leader epoch, so those bits are not flipped in
 //! segments.
 
-use super::{DIR, append, options};
+use super::{PARTITION_DIR, append_batch, log_options};
 use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
 use record::Batches;
 use std::path::Path;
@@ -12,10 +12,10 @@ use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 /// Number of records in the log.
-const RECORDS: i64 = 18;
+const RECORD_COUNT: i64 = 18;
 
 /// The last segment's name.
-const LAST_SEGMENT: &str = "00000000000000000012";
+const LAST_SEGMENT_NAME: &str = "00000000000000000012";
 
 /// Names and contents of the files of a three-segment log.
 type Files = Vec<(String, Vec<u8>)>;
@@ -24,11 +24,11 @@ fn sample_log_files(closed: bool) -> Files {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let small = |log: &mut Log| log.reconfigure(crate::LogConfig { index_interval_bytes: 100, ..log.config().clone() });
-    let mut log = Log::create(Arc::new(disk.clone()), options(false)).unwrap();
+    let mut log = Log::create(Arc::new(disk.clone()), log_options(false)).unwrap();
     small(&mut log);
     for segment in 0..3 {
         for _ in 0..3 {
-            append(&mut log, 2, 10);
+            append_batch(&mut log, 2, 10);
         }
         if segment < 2 {
             log.roll().unwrap();
@@ -38,19 +38,27 @@ fn sample_log_files(closed: bool) -> Files {
         log.close().unwrap();
     }
     drop(log);
-    let files = disk.list(Path::new(DIR)).unwrap();
-    files.into_iter().map(|e| (e.name.clone(), disk.read(&Path::new(DIR).join(&e.name)).unwrap().unwrap())).collect()
+    let files = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
+    files
+        .into_iter()
+        .map(|e| (e.name.clone(), disk.read(&Path::new(PARTITION_DIR).join(&e.name)).unwrap().unwrap()))
+        .collect()
 }
 
 /// Opens a log from `files`, with one file's contents replaced.
-fn open(files: &Files, changed: (usize, &[u8]), clean: bool, recovery_point: i64) -> Result<Log, crate::LogError> {
+fn open_with_changed_file(
+    files: &Files,
+    changed: (usize, &[u8]),
+    clean: bool,
+    recovery_point: i64,
+) -> Result<Log, crate::LogError> {
     let disk = FaultyMemDisk::new(1);
-    disk.create_dir(Path::new(DIR)).unwrap();
+    disk.create_dir(Path::new(PARTITION_DIR)).unwrap();
     for (at, (name, bytes)) in files.iter().enumerate() {
         let bytes = if at == changed.0 { changed.1 } else { bytes };
-        disk.open(&Path::new(DIR).join(name), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
     }
-    let options = LogOptions { recovery_point: Offset(recovery_point), ..options(clean) };
+    let options = LogOptions { recovery_point: Offset(recovery_point), ..log_options(clean) };
     Log::open(Arc::new(disk), options).map(|(log, _)| log)
 }
 
@@ -101,7 +109,10 @@ impl CorruptionCounts {
             return;
         };
         let (start, end) = (log.log_start().0, log.log_end().0);
-        assert!(start == 0 && (least..=RECORDS).contains(&end), "{context}: the log spans offsets {start} to {end}");
+        assert!(
+            start == 0 && (least..=RECORD_COUNT).contains(&end),
+            "{context}: the log spans offsets {start} to {end}"
+        );
         let mut is_found = false;
         for from in 0..end {
             match read_from(&mut log, Offset(from)) {
@@ -116,7 +127,7 @@ impl CorruptionCounts {
                 assert!(at == Some(value) || is_found, "{context}: the timestamp lookup for {value} returned {at:?}");
             }
         }
-        match (is_found, end == RECORDS) {
+        match (is_found, end == RECORD_COUNT) {
             (true, _) => self.found_on_read += 1,
             (false, false) => self.truncated += 1,
             (false, true) => self.harmless += 1,
@@ -133,7 +144,7 @@ fn is_undetectable_truncation(name: &str, bytes: &[u8], at: usize) -> bool {
     while name.ends_with(".log") && end < at {
         end += 12 + u32::from_be_bytes(bytes[end + 8..end + 12].try_into().unwrap()) as usize;
     }
-    name.ends_with(".log") && end == at && at > 0 && !name.starts_with(LAST_SEGMENT)
+    name.ends_with(".log") && end == at && at > 0 && !name.starts_with(LAST_SEGMENT_NAME)
 }
 
 /// Returns whether corruption of this byte can be detected by a checksum or an ordering check.
@@ -147,7 +158,7 @@ fn is_detectable(name: &str, bytes: &[u8], at: usize) -> bool {
         if at < batch + len {
             // Corruption of the last offset delta in the log's final batch is undetectable here. Opening the log uses
             // that field without verifying the batch's CRC, which is checked only on read.
-            let is_last = name.starts_with(LAST_SEGMENT) && batch + len == bytes.len();
+            let is_last = name.starts_with(LAST_SEGMENT_NAME) && batch + len == bytes.len();
             let at = at - batch;
             return !((0..8).contains(&at) || (12..16).contains(&at) || is_last && (23..27).contains(&at));
         }
@@ -163,7 +174,7 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
             if recovery_point == 0 || !is_undetectable_truncation(name, bytes, at) {
                 let context = format!("{name} truncated at {at}");
                 seen.check_and_count(
-                    open(&files, (number, &bytes[..at]), clean, recovery_point),
+                    open_with_changed_file(&files, (number, &bytes[..at]), clean, recovery_point),
                     least(name),
                     &context,
                 );
@@ -175,7 +186,11 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
                 let mut turned = bytes.clone();
                 turned[at] ^= 1 << bit;
                 let context = format!("{name} byte {at} bit {bit}");
-                seen.check_and_count(open(&files, (number, &turned), clean, recovery_point), least(name), &context);
+                seen.check_and_count(
+                    open_with_changed_file(&files, (number, &turned), clean, recovery_point),
+                    least(name),
+                    &context,
+                );
             }
         }
     }
@@ -184,19 +199,19 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
 
 #[test]
 fn corruption_above_recovery_point_is_truncated_or_reported() {
-    let seen = try_all_corruptions(false, 0, |name| if name.ends_with(".log") { 0 } else { RECORDS });
+    let seen = try_all_corruptions(false, 0, |name| if name.ends_with(".log") { 0 } else { RECORD_COUNT });
     assert!(seen.truncated > 1_000 && seen.harmless > 100 && seen.found_on_read == 0, "{seen:?}");
 }
 
 #[test]
 fn corruption_below_recovery_point_is_reported_or_harmless() {
-    let seen = try_all_corruptions(false, RECORDS, |_| RECORDS);
+    let seen = try_all_corruptions(false, RECORD_COUNT, |_| RECORD_COUNT);
     assert!(seen.truncated == 0 && seen.reported_on_open > 500, "{seen:?}");
 }
 
 #[test]
 fn corruption_is_never_read_as_valid_after_clean_shutdown() {
-    let seen = try_all_corruptions(true, RECORDS, |_| RECORDS);
+    let seen = try_all_corruptions(true, RECORD_COUNT, |_| RECORD_COUNT);
     assert!(
         seen.truncated == 0 && seen.found_on_read + seen.reported_on_open > 1_000 && seen.harmless > 100,
         "{seen:?}"

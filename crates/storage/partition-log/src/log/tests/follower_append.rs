@@ -5,8 +5,8 @@ use super::*;
 /// Returns single-record batches with offsets and epochs assigned as by a leader.
 fn leader_batches(offsets: std::ops::Range<i64>) -> Vec<u8> {
     let at = |offset: i64| {
-        let bytes = batch(offset, 1, 4);
-        let batch = ValidBatch::internal(&bytes).unwrap();
+        let bytes = build_batch(offset, 1, 4);
+        let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
         [&batch.stamp(Offset(offset), LeaderEpoch(0)), batch.payload()].concat()
     };
     offsets.flat_map(at).collect()
@@ -17,10 +17,10 @@ fn follower_appends_multiple_batches_with_a_single_write() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     log.append_as_follower(Timestamp(0), &leader_batches(0..1)).unwrap();
-    let before = disk.operations();
+    let before = disk.operation_count();
     log.append_as_follower(Timestamp(0), &leader_batches(1..10)).unwrap();
-    assert_eq!(disk.operations() - before, 1);
-    assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
+    assert_eq!(disk.operation_count() - before, 1);
+    assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
@@ -30,9 +30,9 @@ fn follower_append_keeps_batches_before_invalid_batch_across_segment_rolls() {
     let rejected = log.append_as_follower(Timestamp(0), &[leader_batches(0..100), leader_batches(101..102)].concat());
     assert!(matches!(rejected, Err(AppendError::NotContiguous { .. })));
     assert!(log.segment_count() > 2);
-    commit(&disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
-    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
-    assert_eq!(read_all(&mut log, Offset::ZERO), (0..100).collect::<Vec<_>>());
+    commit_pending_syncs(&disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
+    let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
+    assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..100).collect::<Vec<_>>());
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn prepare_sync_fails_after_follower_append_hits_disk_error() {
 }
 
 fn compacted_options() -> LogOptions {
-    let options = options(false);
-    LogOptions { config: LogConfig { compact: true, ..LogConfig::clone(&options.config) }.into(), ..options }
+    let options = log_options(false);
+    LogOptions { config: LogConfig { is_compacted: true, ..LogConfig::clone(&options.config) }.into(), ..options }
 }
 
 fn new_compacted_log(disk: &FaultyMemDisk) -> Log {
@@ -71,7 +71,7 @@ fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
         log.append_with_gaps(Timestamp(0), &leader_batches(0..100)).unwrap();
         let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
         assert_eq!(log.size_bytes(), leader_batches(0..log.log_end().0).len() as u64, "seed {seed}");
-        assert_eq!(read_all(&mut log, Offset::ZERO), (0..log.log_end().0).collect::<Vec<_>>(), "seed {seed}");
+        assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..log.log_end().0).collect::<Vec<_>>(), "seed {seed}");
         with_several_segments += usize::from(log.segment_count() > 1);
     }
     assert!(with_several_segments > 0);
@@ -87,8 +87,8 @@ fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     let ticket = log.prepare_sync().unwrap().unwrap();
     disk.inject(crate::DiskFault::Sync, 0);
     assert!(log.roll().is_err());
-    commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
-    assert_eq!(log.durable_end(&ticket), None);
+    commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
+    assert_eq!(log.durable_end_offset(&ticket), None);
 }
 
 /// A segment spans at most 2^31 offsets, but compaction can leave a larger gap.
@@ -98,7 +98,7 @@ fn follower_accepts_offset_gap_larger_than_segment_offset_range() {
     let mut log = new_compacted_log(&disk);
     let runs = [3_000_000_000..3_000_000_010, 9_000_000_000..9_000_000_010];
     log.append_with_gaps(Timestamp(0), &runs.clone().map(leader_batches).concat()).unwrap();
-    sync(&disk, &mut log);
+    sync_log(&disk, &mut log);
     let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
-    assert_eq!(read_all(&mut log, Offset::ZERO), runs.into_iter().flatten().collect::<Vec<_>>());
+    assert_eq!(read_values_from(&mut log, Offset::ZERO), runs.into_iter().flatten().collect::<Vec<_>>());
 }

@@ -4,8 +4,8 @@
 //! timestamp match the model, and producer state and leader epochs match the surviving batches. proptest prints the
 //! seed and steps of a failing run.
 
-use super::DIR;
-use crate::{AppendError, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, commit};
+use super::PARTITION_DIR;
+use crate::{AppendError, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, commit_pending_syncs};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord, ValidBatch};
 use std::path::Path;
@@ -24,11 +24,11 @@ struct ModelBatch {
 }
 
 impl ModelBatch {
-    fn end(&self) -> i64 {
+    fn end_offset(&self) -> i64 {
         self.base_offset + self.records.len() as i64
     }
 
-    fn bytes(&self, size: usize) -> Vec<u8> {
+    fn encode(&self, size: usize) -> Vec<u8> {
         let (id, sequence) = self.producer.unwrap_or((-1, -1));
         let codec = if self.base_offset % 3 == 0 { Codec::Lz4 } else { Codec::None };
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -77,9 +77,9 @@ fn config() -> LogConfig {
     }
 }
 
-fn open(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) -> Result<Log, crate::LogError> {
+fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) -> Result<Log, crate::LogError> {
     let options = LogOptions {
-        partition_dir: Path::new(DIR).into(),
+        partition_dir: Path::new(PARTITION_DIR).into(),
         config: config().into(),
         recovery_point,
         log_start: Offset::ZERO,
@@ -92,8 +92,8 @@ fn open(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) 
 impl ModelRun {
     fn new(seed: u64) -> ModelRun {
         let disk = FaultyMemDisk::new(seed);
-        disk.create_dir(Path::new(DIR)).unwrap();
-        let log = open(&disk, Offset::ZERO, false).unwrap();
+        disk.create_dir(Path::new(PARTITION_DIR)).unwrap();
+        let log = open_log(&disk, Offset::ZERO, false).unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
         ModelRun {
             disk,
@@ -110,8 +110,8 @@ impl ModelRun {
         }
     }
 
-    fn end(&self) -> i64 {
-        self.batches.last().map_or(0, ModelBatch::end)
+    fn end_offset(&self) -> i64 {
+        self.batches.last().map_or(0, ModelBatch::end_offset)
     }
 
     fn next_sequence(&self, id: i64) -> i32 {
@@ -128,18 +128,21 @@ impl ModelRun {
         });
         let records = records.collect();
         let batch = ModelBatch {
-            base_offset: self.end(),
+            base_offset: self.end_offset(),
             records,
             epoch: self.epoch,
             producer: (producer > 0).then(|| (producer, self.next_sequence(producer))),
         };
-        let bytes = batch.bytes(usize::from(arg % 90));
-        let valid = ValidBatch::internal(&bytes).unwrap();
+        let bytes = batch.encode(usize::from(arg % 90));
+        let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
         let append = if arg % 11 < 6 { Log::append_buffered } else { Log::append };
         match append(&mut self.log, Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)) {
             Ok(appended) => {
                 assert!(!appended.is_duplicate);
-                assert_eq!((appended.first_offset.0, appended.last_offset.0 + 1), (batch.base_offset, batch.end()));
+                assert_eq!(
+                    (appended.first_offset.0, appended.last_offset.0 + 1),
+                    (batch.base_offset, batch.end_offset())
+                );
                 self.batches.push(batch);
                 Ok(())
             }
@@ -151,7 +154,7 @@ impl ModelRun {
     }
 
     /// Checks that a retry of one of a producer's last five batches is deduplicated.
-    fn retry(&mut self, arg: u16) {
+    fn check_retry_deduplicated(&mut self, arg: u16) {
         let id = 1 + i64::from(arg % 2);
         let producer_batches: Vec<_> =
             self.batches.iter().filter(|b| b.producer.is_some_and(|p| p.0 == id)).cloned().collect();
@@ -162,31 +165,31 @@ impl ModelRun {
             .filter(|batch| batch.base_offset >= self.start)
             .nth(usize::from(arg / 2 % 5));
         let Some(batch) = last else { return };
-        let bytes = batch.bytes(10);
-        let valid = ValidBatch::internal(&bytes).unwrap();
+        let bytes = batch.encode(10);
+        let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
         let again = self.log.append(Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)).unwrap();
         assert_eq!((again.is_duplicate, again.first_offset.0), (true, batch.base_offset));
     }
 
     fn sync(&mut self) -> Result<(), crate::DiskError> {
         if let Some(ticket) = self.log.prepare_sync()? {
-            commit(&self.disk, Path::new("/d"), None, std::slice::from_ref(&ticket))?;
+            commit_pending_syncs(&self.disk, Path::new("/d"), None, std::slice::from_ref(&ticket))?;
             self.durable_end = ticket.end_offset.0;
         }
         Ok(())
     }
 
     fn truncate(&mut self, arg: u16) {
-        let to = self.start.max(self.end() - i64::from(arg % 40));
+        let to = self.start.max(self.end_offset() - i64::from(arg % 40));
         self.log.truncate_to(Offset(to)).unwrap();
-        self.batches.retain(|batch| batch.end() <= to);
-        self.durable_end = self.durable_end.min(self.end());
+        self.batches.retain(|batch| batch.end_offset() <= to);
+        self.durable_end = self.durable_end.min(self.end_offset());
         // A node writes the checkpoint right after truncating, as Kafka does.
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
-        assert_eq!(self.log.log_end().0, self.end());
+        assert_eq!(self.log.log_end().0, self.end_offset());
         // Truncation removes whole batches, so the log end offset can fall below the log start offset. Lower the start
         // offset to match.
-        self.start = self.start.min(self.end());
+        self.start = self.start.min(self.end_offset());
     }
 
     fn apply_retention(&mut self) -> Result<(), crate::ReadError> {
@@ -207,22 +210,22 @@ impl ModelRun {
         self.disk = self.disk.crash();
         if arg.is_multiple_of(3) {
             self.disk.fail_after(Some(u64::from(arg % 32)));
-            drop(open(&self.disk, self.checkpoint, false));
+            drop(open_log(&self.disk, self.checkpoint, false));
             self.disk = self.disk.crash();
         }
-        self.log = open(&self.disk, self.checkpoint, false).expect("recovery should succeed");
+        self.log = open_log(&self.disk, self.checkpoint, false).expect("recovery should succeed");
         self.batches.extend(self.failed_batch.take());
         let end = self.log.log_end().0;
         assert!(end >= self.durable_end, "durable up to {}, found up to {end}", self.durable_end);
-        assert!(end <= self.end(), "written up to {}, found up to {end}", self.end());
+        assert!(end <= self.end_offset(), "written up to {}, found up to {end}", self.end_offset());
         let start_max = std::mem::take(&mut self.start_max).max(self.start);
         assert!(
             self.log.log_start().0 <= start_max,
             "an uncheckpointed log start offset may move back, but never forward"
         );
         self.start = self.log.log_start().0;
-        self.batches.retain(|batch| batch.end() <= end);
-        assert_eq!(self.end().max(self.start), end, "the log should end at a batch boundary");
+        self.batches.retain(|batch| batch.end_offset() <= end);
+        assert_eq!(self.end_offset().max(self.start), end, "the log should end at a batch boundary");
         self.durable_end = self.durable_end.min(end);
         self.disk.fail_after(None);
         self.log.start_epoch(LeaderEpoch(self.epoch));
@@ -230,9 +233,9 @@ impl ModelRun {
 
     fn restart(&mut self) {
         self.log.close().unwrap();
-        self.log = open(&self.disk, self.checkpoint, true).unwrap();
+        self.log = open_log(&self.disk, self.checkpoint, true).unwrap();
         self.log.delete_records(Offset(self.start), self.log.log_end()).unwrap();
-        self.durable_end = self.end();
+        self.durable_end = self.end_offset();
         self.checkpoint = self.log.recovery_point();
     }
 
@@ -259,16 +262,16 @@ impl ModelRun {
     /// Simulates a crash and reopens the log. If the batch whose append failed was recovered, truncates it so that the
     /// log matches the model.
     fn crash_and_drop_failed_batch(&mut self, arg: u16) {
-        let end = self.end();
+        let end = self.end_offset();
         self.disk = self.disk.crash();
-        self.log = open(&self.disk, self.checkpoint, false).expect("recovery should succeed");
+        self.log = open_log(&self.disk, self.checkpoint, false).expect("recovery should succeed");
         if self.log.log_end().0 > end {
             self.log.truncate_to(Offset(end)).unwrap();
         }
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         self.sync().unwrap();
         self.durable_end = self.durable_end.min(self.log.log_end().0);
-        self.batches.retain(|batch| batch.end() <= self.log.log_end().0);
+        self.batches.retain(|batch| batch.end_offset() <= self.log.log_end().0);
         self.start = self.log.log_start().0;
         self.crash(arg);
     }
@@ -286,7 +289,7 @@ impl ModelRun {
             16 => self.apply_retention().unwrap(),
             17 => self.crash(arg),
             18 => self.restart(),
-            19 => self.retry(arg),
+            19 => self.check_retry_deduplicated(arg),
             20 => {
                 self.epoch += 1;
                 self.log.start_epoch(LeaderEpoch(self.epoch));
@@ -302,8 +305,8 @@ impl ModelRun {
         }
     }
 
-    fn check(&mut self) {
-        let (start, end) = (self.start, self.end());
+    fn check_invariants(&mut self) {
+        let (start, end) = (self.start, self.end_offset());
         assert_eq!((self.log.log_start().0, self.log.log_end().0), (start, end.max(start)));
         let records: Vec<(i64, u64, i64, i32)> = self
             .batches
@@ -334,7 +337,7 @@ impl ModelRun {
             let last = self.batches.iter().rev().find(|batch| batch.producer.is_some_and(|p| p.0 == id));
             let found = self.log.producers().iter().find(|(known, _)| known.0 == id);
             let found = found.and_then(|(_, entry)| entry.batches.back().map(|b| (b.last_sequence, b.last_offset.0)));
-            let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end() - 1));
+            let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end_offset() - 1));
             // A producer whose batches were deleted by retention need not be tracked.
             if found.is_some() || last.is_some_and(|batch| batch.base_offset >= start) {
                 assert_eq!(found, expected, "producer {id}");
@@ -374,9 +377,9 @@ proptest! {
         let mut run = ModelRun::new(seed);
         for (kind, arg) in steps {
             run.step(kind, arg);
-            run.check();
+            run.check_invariants();
         }
         run.crash(1);
-        run.check();
+        run.check_invariants();
     }
 }

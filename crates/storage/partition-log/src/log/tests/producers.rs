@@ -1,13 +1,13 @@
 //! Tests producer state across restarts.
 
-use super::{DIR, new_log, reopen};
-use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, commit};
+use super::{PARTITION_DIR, new_log, reopen_log};
+use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Appends a batch of two records.
-fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo, AppendError> {
+fn append_producer_batch(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo, AppendError> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(epoch),
@@ -17,12 +17,12 @@ fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo,
     for _ in 0..2 {
         builder.append(&NewRecord { value: Some(&[1; 40]), ..NewRecord::default() });
     }
-    log.append(Timestamp(0), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0))
+    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0))
 }
 
 fn restart_cleanly(disk: &FaultyMemDisk, mut log: Log) -> Log {
     log.close().unwrap();
-    reopen(disk, true, Offset::ZERO).unwrap().0
+    reopen_log(disk, true, Offset::ZERO).unwrap().0
 }
 
 #[test]
@@ -32,22 +32,25 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
         let mut log = new_log(&disk);
         let mut first_offsets = Vec::new();
         for i in 0..8 {
-            first_offsets.push(send(&mut log, 7, 0, i * 2).unwrap().first_offset);
+            first_offsets.push(append_producer_batch(&mut log, 7, 0, i * 2).unwrap().first_offset);
             for other in 0..others {
-                send(&mut log, 100 + other, 0, i * 2).unwrap();
+                append_producer_batch(&mut log, 100 + other, 0, i * 2).unwrap();
             }
         }
         let mut log = restart_cleanly(&disk, log);
         let end = log.log_end();
         for i in [4, 3, 7, 5, 6] {
-            let again = send(&mut log, 7, 0, i * 2).unwrap();
+            let again = append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
             assert_eq!((again.is_duplicate, again.first_offset), (true, first_offsets[i as usize]), "batch {i}");
         }
         assert_eq!(log.log_end(), end, "no batch should be written twice");
         for sequence in [4, 18, 15] {
-            assert!(matches!(send(&mut log, 7, 0, sequence), Err(AppendError::Producer(_))), "sequence {sequence}");
+            assert!(
+                matches!(append_producer_batch(&mut log, 7, 0, sequence), Err(AppendError::Producer(_))),
+                "sequence {sequence}"
+            );
         }
-        assert!(!send(&mut log, 7, 0, 16).unwrap().is_duplicate);
+        assert!(!append_producer_batch(&mut log, 7, 0, 16).unwrap().is_duplicate);
     }
 }
 
@@ -56,18 +59,21 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..3 {
-        send(&mut log, 7, 0, i * 2).unwrap();
+        append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
     }
-    send(&mut log, 7, 1, 0).unwrap();
-    let retried = send(&mut log, 7, 1, 2).unwrap();
+    append_producer_batch(&mut log, 7, 1, 0).unwrap();
+    let retried = append_producer_batch(&mut log, 7, 1, 2).unwrap();
     let mut log = restart_cleanly(&disk, log);
     assert!(
-        matches!(send(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))),
+        matches!(append_producer_batch(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))),
         "a sequence gap should still be rejected"
     );
-    assert_eq!(send(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
-    assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, retried.first_offset);
-    assert!(matches!(send(&mut log, 7, 0, 6), Err(AppendError::Producer(_))), "the old epoch should still be fenced");
+    assert_eq!(append_producer_batch(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
+    assert_eq!(append_producer_batch(&mut log, 7, 1, 2).unwrap().first_offset, retried.first_offset);
+    assert!(
+        matches!(append_producer_batch(&mut log, 7, 0, 6), Err(AppendError::Producer(_))),
+        "the old epoch should still be fenced"
+    );
     let entry = log.producers().iter().next().unwrap().1;
     assert_eq!(entry.batches.len(), 2);
 }
@@ -77,14 +83,14 @@ fn batches_from_before_two_restarts_are_still_deduplicated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..4 {
-        send(&mut log, 7, 0, i * 2).unwrap();
+        append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
     }
     let mut log = restart_cleanly(&disk, log);
-    send(&mut log, 7, 0, 8).unwrap();
+    append_producer_batch(&mut log, 7, 0, 8).unwrap();
     let mut log = restart_cleanly(&disk, log);
-    send(&mut log, 7, 0, 10).unwrap();
+    append_producer_batch(&mut log, 7, 0, 10).unwrap();
     for i in 1..6 {
-        assert_eq!(send(&mut log, 7, 0, i * 2).unwrap().first_offset, Offset(i64::from(i) * 2));
+        assert_eq!(append_producer_batch(&mut log, 7, 0, i * 2).unwrap().first_offset, Offset(i64::from(i) * 2));
     }
     assert_eq!(log.log_end(), Offset(12));
 }
@@ -94,16 +100,16 @@ fn producer_snapshot_is_discarded_when_its_batches_are_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..5 {
-        send(&mut log, 7, 0, i * 2).unwrap();
+        append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
     }
     let mut log = restart_cleanly(&disk, log);
     log.truncate_to(Offset(4)).unwrap();
     assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 3);
     for i in 0..6 {
-        send(&mut log, 8, 0, i * 2).unwrap();
+        append_producer_batch(&mut log, 8, 0, i * 2).unwrap();
     }
     log.roll().unwrap();
-    send(&mut log, 8, 0, 12).unwrap();
+    append_producer_batch(&mut log, 8, 0, 12).unwrap();
     // The first truncation must have deleted the snapshot at offset 10. Otherwise this truncation would load it,
     // although it describes batches that are no longer in the log.
     log.truncate_to(Offset(14)).unwrap();
@@ -115,10 +121,10 @@ fn producer_snapshot_is_discarded_when_its_batches_are_truncated() {
 fn full_truncation_clears_producer_state() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    send(&mut log, 7, 0, 0).unwrap();
+    append_producer_batch(&mut log, 7, 0, 0).unwrap();
     let mut log = restart_cleanly(&disk, log);
     log.truncate_fully(Offset(2)).unwrap();
-    let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+    let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.producers().iter().count()), (Offset(2), 0));
 }
 
@@ -126,9 +132,9 @@ fn full_truncation_clears_producer_state() {
 fn recovery_removes_every_torn_snapshot() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    let snapshot = |offset: i64| Path::new(DIR).join(format!("{offset:020}.snapshot"));
+    let snapshot = |offset: i64| Path::new(PARTITION_DIR).join(format!("{offset:020}.snapshot"));
     for i in 0..3 {
-        send(&mut log, 7, 0, i * 2).unwrap();
+        append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
         log.roll().unwrap();
     }
     drop(log);
@@ -136,7 +142,7 @@ fn recovery_removes_every_torn_snapshot() {
     for torn in [2, 4] {
         let intact = disk.read(&snapshot(torn)).unwrap().unwrap();
         disk.overwrite(&snapshot(torn), &intact[..intact.len() - 1]);
-        let (log, _) = reopen(&disk, false, Offset(6)).unwrap();
+        let (log, _) = reopen_log(&disk, false, Offset(6)).unwrap();
         assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 5);
         assert!(disk.read(&snapshot(torn)).unwrap().is_none(), "{torn}");
     }
@@ -145,14 +151,14 @@ fn recovery_removes_every_torn_snapshot() {
 /// Creates an unflushed log in which producer 7 has a batch in the first of three segments.
 fn log_with_early_batch(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
-    send(&mut log, 7, 0, 0).unwrap();
+    append_producer_batch(&mut log, 7, 0, 0).unwrap();
     for sequence in (0..).step_by(2) {
         if log.segment_count() == 3 {
             break;
         }
-        send(&mut log, 8, 0, sequence).unwrap();
+        append_producer_batch(&mut log, 8, 0, sequence).unwrap();
     }
-    commit(disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
+    commit_pending_syncs(disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
     log
 }
 
@@ -161,10 +167,10 @@ fn log_with_early_batch(disk: &FaultyMemDisk) -> Log {
 fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
     log.delete_records(log.log_end(), log.log_end()).unwrap();
     assert!(log.drop_deleted().unwrap().is_some());
-    disk.sync_dir(Path::new(DIR)).unwrap();
-    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
+    disk.sync_dir(Path::new(PARTITION_DIR)).unwrap();
+    let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
     assert_eq!(log.segment_count(), 1);
-    send(&mut log, 7, 0, 0).unwrap().is_duplicate
+    append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate
 }
 
 /// Found by the simulator: the snapshot that covered the deleted segments was never synced.
@@ -184,7 +190,7 @@ fn producer_state_survives_segment_deletion_after_recovery() {
         let disk = FaultyMemDisk::new(seed);
         drop(log_with_early_batch(&disk));
         let disk = disk.crash();
-        let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+        let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert!(dedups_after_segment_deletion(&disk, log), "seed {seed}");
     }
 }

@@ -1,6 +1,9 @@
 //! Tests recovery from the recovery point: how much it reads, and that its result equals that of a full recovery.
 
-use super::{DIR, append, assert_values_match_offsets, new_log, options, read_all, reopen, sync};
+use super::{
+    PARTITION_DIR, append_batch, assert_values_match_offsets, log_options, new_log, read_values_from, reopen_log,
+    sync_log,
+};
 use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryListener, TxnEntry};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
@@ -12,12 +15,12 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp
 /// Creates a log with one large segment.
 fn long_log(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
-    log.reconfigure(LogConfig { segment_bytes: 1 << 30, ..LogConfig::clone(&options(false).config) });
+    log.reconfigure(LogConfig { segment_bytes: 1 << 30, ..LogConfig::clone(&log_options(false).config) });
     log
 }
 
-fn file(name: &str) -> std::path::PathBuf {
-    Path::new(DIR).join(name)
+fn file_path(name: &str) -> std::path::PathBuf {
+    Path::new(PARTITION_DIR).join(name)
 }
 
 /// Returns a copy of the disk as a killed process would leave it.
@@ -31,16 +34,16 @@ fn only_data_above_recovery_point_is_scanned() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..500 {
-        append(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
     }
-    sync(&disk, &mut log);
+    sync_log(&disk, &mut log);
     let (point, flushed) = (log.log_end(), log.size_bytes());
     for _ in 0..20 {
-        append(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
     }
     let written = log.size_bytes();
     drop(log);
-    let (mut log, recovery) = reopen(&disk, false, point).unwrap();
+    let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
     assert_eq!((log.log_end(), recovery.truncated_bytes, recovery.rebuilt_segments), (Offset(1_040), 0, 1));
     let most = written - flushed + 2 * 200;
     assert!(
@@ -56,32 +59,32 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..50 {
-        append(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
     }
-    sync(&disk, &mut log);
+    sync_log(&disk, &mut log);
     let (point, flushed) = (log.log_end(), log.size_bytes() as usize);
     for _ in 0..4 {
-        append(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
     }
     drop(log);
-    let path = file("00000000000000000000.log");
+    let path = file_path("00000000000000000000.log");
     let full = disk.read(&path).unwrap().unwrap();
     let size = (full.len() - flushed) / 4;
     // The third batch above the recovery point is torn.
     let mut torn = full.clone();
     torn[flushed + 2 * size + 70] ^= 1;
     disk.overwrite(&path, &torn);
-    let (mut log, recovery) = reopen(&disk, false, point).unwrap();
+    let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
     assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(104), 2 * size as u64));
     assert_values_match_offsets(&mut log);
-    append(&mut log, 2, 20);
+    append_batch(&mut log, 2, 20);
     assert_values_match_offsets(&mut log);
     drop(log);
     // Corrupt the last batch below the recovery point. It was synced, so it is not truncated.
     let mut damaged = full;
     damaged[flushed - 5] ^= 1;
     disk.overwrite(&path, &damaged);
-    assert!(matches!(reopen(&disk, false, point), Err(LogError::Corrupt { .. })));
+    assert!(matches!(reopen_log(&disk, false, point), Err(LogError::Corrupt { .. })));
 }
 
 #[test]
@@ -90,25 +93,25 @@ fn log_ending_below_recovery_point_is_reported() {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
         for _ in 0..40 {
-            append(&mut log, 2, 20);
+            append_batch(&mut log, 2, 20);
         }
-        sync(&disk, &mut log);
+        sync_log(&disk, &mut log);
         let (point, segments) = (log.log_end(), log.segment_count());
         assert!(segments > 1);
         let last = log.segments.last().unwrap().base;
         let size = log.segments.last().unwrap().size;
         drop(log);
-        let path = file(&format!("{:020}.log", last.0));
+        let path = file_path(&format!("{:020}.log", last.0));
         let full = disk.read(&path).unwrap().unwrap();
         let batch = 12 + u32::from_be_bytes(full[8..12].try_into().unwrap()) as usize;
         // Truncate at a batch boundary, so that nothing looks torn.
         disk.overwrite(&path, &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)]);
-        let Err(LogError::Corrupt { reason, .. }) = reopen(&disk, false, point) else {
+        let Err(LogError::Corrupt { reason, .. }) = reopen_log(&disk, false, point) else {
             panic!("missing synced records should be reported as corruption")
         };
         assert!(reason.contains("recovery-point-offset-checkpoint"), "{reason}");
         // Follow the advice in the error message: without the recovery point checkpoint, the log opens.
-        let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+        let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert_values_match_offsets(&mut log);
     }
 }
@@ -137,20 +140,20 @@ fn recovery_progress_accounts_for_all_segments_even_if_log_is_truncated() {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
         for _ in 0..40 {
-            append(&mut log, 2, 60);
+            append_batch(&mut log, 2, 60);
         }
-        sync(&disk, &mut log);
+        sync_log(&disk, &mut log);
         let segments = log.segment_count() as i64;
         let second = log.segments[1].base;
         drop(log);
         if torn {
-            let path = file(&format!("{:020}.log", second.0));
+            let path = file_path(&format!("{:020}.log", second.0));
             let mut bytes = disk.read(&path).unwrap().unwrap();
             bytes[40] ^= 1;
             disk.overwrite(&path, &bytes);
         }
         let progress = ProgressRecorder::default();
-        let (log, recovery) = Log::open_with_progress(Arc::new(disk), options(false), &progress).unwrap();
+        let (log, recovery) = Log::open_with_progress(Arc::new(disk), log_options(false), &progress).unwrap();
         assert_eq!(log.segment_count() as i64 == segments, !torn);
         assert_eq!((progress.remaining_segments.into_inner(), progress.peak_remaining.into_inner()), (0, segments));
         assert_eq!(progress.bytes.into_inner(), recovery.scanned_bytes);
@@ -158,7 +161,7 @@ fn recovery_progress_accounts_for_all_segments_even_if_log_is_truncated() {
 }
 
 /// Appends a batch of two records, optionally transactional.
-fn send(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
+fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(0),
@@ -171,11 +174,11 @@ fn send(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
         builder.append(&record);
     }
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
-    log.append(Timestamp(time), &ValidBatch::internal(&builder.build()).unwrap(), epoch).unwrap();
+    log.append(Timestamp(time), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), epoch).unwrap();
 }
 
 /// Appends an abort marker for a producer, as a follower would.
-fn abort(log: &mut Log, id: i64) {
+fn append_abort_marker(log: &mut Log, id: i64) {
     let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 3 });
     let mut marker = end_txn_batch(ProducerId(id), ProducerEpoch(0), Timestamp(9), &marker);
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
@@ -193,10 +196,15 @@ type FullLogState = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
 /// Returns the complete state of a recovered log.
 fn full_log_state(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
     let is_compared = |name: &str| !name.ends_with("snapshot") && !name.ends_with("checkpoint");
-    let names = disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).filter(|name| is_compared(name));
-    let files = names.map(|name| (name.clone(), disk.read(&file(&name)).unwrap().unwrap())).collect();
+    let names = disk
+        .list_entries(Path::new(PARTITION_DIR))
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.name)
+        .filter(|name| is_compared(name));
+    let files = names.map(|name| (name.clone(), disk.read(&file_path(&name)).unwrap().unwrap())).collect();
     let end = log.log_end();
-    let aborted = log.aborted(Offset::ZERO, end).unwrap();
+    let aborted = log.aborted_transactions(Offset::ZERO, end).unwrap();
     // Compare only each producer's last batch, without its timestamp, because that is all a producer snapshot stores.
     let last = |p: &ProducerEntry| p.batches.back().map(|batch| (batch.first_sequence, batch.last_offset));
     let producers: Vec<_> =
@@ -212,7 +220,7 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
         let segment_bytes = 2_000 + rng.below(20_000);
-        log.reconfigure(LogConfig { segment_bytes, ..LogConfig::clone(&options(false).config) });
+        log.reconfigure(LogConfig { segment_bytes, ..LogConfig::clone(&log_options(false).config) });
         let (mut point, mut sequences, mut is_open) = (Offset::ZERO, [0; 4], [false; 4]);
         for step in 0..10 + rng.below(150) {
             let id = rng.below(4) as usize;
@@ -223,12 +231,12 @@ fn recovery_from_recovery_point_equals_full_recovery() {
                 }
                 1 => log.start_epoch(LeaderEpoch(step as i32 + 1)),
                 2 | 3 if is_open[id] => {
-                    abort(&mut log, id as i64);
+                    append_abort_marker(&mut log, id as i64);
                     is_open[id] = false;
                 }
                 _ => {
                     let time = 1_000 + rng.below(500) as i64 + step as i64;
-                    send(&mut log, id as i64, sequences[id], time, id > 1);
+                    append_producer_batch(&mut log, id as i64, sequences[id], time, id > 1);
                     sequences[id] += 2;
                     is_open[id] |= id > 1;
                 }
@@ -236,16 +244,16 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         }
         drop(log);
         let (full_disk, part) = (copy_disk(&disk), copy_disk(&disk));
-        let (mut from_start, all) = reopen(&full_disk, false, Offset::ZERO).unwrap();
-        let (mut from_point, some) = reopen(&part, false, point).unwrap();
+        let (mut from_start, all) = reopen_log(&full_disk, false, Offset::ZERO).unwrap();
+        let (mut from_point, some) = reopen_log(&part, false, point).unwrap();
         assert!(full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start), "seed {seed}");
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
         // Check that the fully recovered log and the partially recovered log also stay identical after further use.
         for (disk, log) in [(&full_disk, &mut from_start), (&part, &mut from_point)] {
-            (0..20).for_each(|i| send(log, 9, i * 2, 1_200, false));
+            (0..20).for_each(|i| append_producer_batch(log, 9, i * 2, 1_200, false));
             log.flush().unwrap();
-            assert!(disk.operations() > 0);
+            assert!(disk.operation_count() > 0);
         }
         assert!(
             full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start),
@@ -259,24 +267,24 @@ fn recovery_from_recovery_point_equals_full_recovery() {
 fn zeros_in_transaction_index_after_crash_are_ignored() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
-    send(&mut log, 7, 0, 1_000, true);
-    abort(&mut log, 7);
-    (0..20).for_each(|i| send(&mut log, 8, i * 2, 1_000, false));
-    sync(&disk, &mut log);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_abort_marker(&mut log, 7);
+    (0..20).for_each(|i| append_producer_batch(&mut log, 8, i * 2, 1_000, false));
+    sync_log(&disk, &mut log);
     let point = log.log_end();
-    send(&mut log, 7, 2, 1_000, true);
-    abort(&mut log, 7);
-    let known = log.aborted(Offset::ZERO, log.log_end()).unwrap();
+    append_producer_batch(&mut log, 7, 2, 1_000, true);
+    append_abort_marker(&mut log, 7);
+    let known = log.aborted_transactions(Offset::ZERO, log.log_end()).unwrap();
     assert_eq!(known.len(), 2);
     drop(log);
-    let path = file("00000000000000000000.txnindex");
+    let path = file_path("00000000000000000000.txnindex");
     let mut bytes = disk.read(&path).unwrap().unwrap();
     bytes[TxnEntry::SIZE..].fill(0);
     disk.overwrite(&path, &bytes);
-    let (mut log, recovery) = reopen(&disk, false, point).unwrap();
+    let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
     assert!(recovery.scanned_bytes < log.size_bytes() / 2);
     let end = log.log_end();
-    assert_eq!(log.aborted(Offset::ZERO, end).unwrap(), known);
+    assert_eq!(log.aborted_transactions(Offset::ZERO, end).unwrap(), known);
 }
 
 #[test]
@@ -285,19 +293,19 @@ fn index_that_points_to_wrong_batch_is_rebuilt() {
         let disk = FaultyMemDisk::new(1);
         let mut log = long_log(&disk);
         for _ in 0..100 {
-            append(&mut log, 2, 20);
+            append_batch(&mut log, 2, 20);
         }
-        sync(&disk, &mut log);
+        sync_log(&disk, &mut log);
         let point = log.log_end();
         drop(log);
-        let path = file(&format!("00000000000000000000.{name}"));
+        let path = file_path(&format!("00000000000000000000.{name}"));
         let full = disk.read(&path).unwrap().unwrap();
         let size = if name == "index" { 8 } else { 12 };
         let mut damaged = full.clone();
         let last = damaged.len() - size;
         damaged[last + at] ^= 2;
         disk.overwrite(&path, &damaged);
-        let (mut log, _) = reopen(&disk, false, point).unwrap();
+        let (mut log, _) = reopen_log(&disk, false, point).unwrap();
         assert_eq!(disk.read(&path).unwrap().unwrap(), full, "{name}, byte {at} of the last entry");
         assert_values_match_offsets(&mut log);
         assert_eq!(log.offset_for_timestamp(Timestamp(1_150)).unwrap().unwrap().offset, Offset(150));
@@ -309,16 +317,16 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..500 {
-        append(&mut log, 2, 20);
+        append_batch(&mut log, 2, 20);
     }
-    sync(&disk, &mut log);
+    sync_log(&disk, &mut log);
     let point = log.log_end();
-    append(&mut log, 2, 20);
+    append_batch(&mut log, 2, 20);
     drop(log);
     let expected: Vec<Vec<u8>> = ["index", "timeindex"]
         .into_iter()
         .map(|suffix| {
-            let path = file(&format!("00000000000000000000.{suffix}"));
+            let path = file_path(&format!("00000000000000000000.{suffix}"));
             let bytes = disk.read(&path).unwrap().unwrap();
             let mut preallocated = bytes.clone();
             preallocated.resize(bytes.len() + 12 * 8 * 100, 0);
@@ -326,10 +334,10 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
             bytes
         })
         .collect();
-    let (mut log, recovery) = reopen(&disk, false, point).unwrap();
+    let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
     assert!(recovery.scanned_bytes < 1_000, "{recovery:?}");
     for (suffix, expected) in ["index", "timeindex"].into_iter().zip(expected) {
-        let found = disk.read(&file(&format!("00000000000000000000.{suffix}"))).unwrap().unwrap();
+        let found = disk.read(&file_path(&format!("00000000000000000000.{suffix}"))).unwrap().unwrap();
         assert!(found.starts_with(&expected) && found.len() <= expected.len() + 12, "{suffix}");
     }
     assert_values_match_offsets(&mut log);
@@ -339,14 +347,14 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
 fn max_timestamp_from_before_restart_is_kept_when_older_record_is_appended() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
-    send(&mut log, 7, 0, 5_000, false);
+    append_producer_batch(&mut log, 7, 0, 5_000, false);
     log.close().unwrap();
     drop(log);
-    let (mut log, _) = Log::open(Arc::new(disk.clone()), LogOptions { ..options(true) }).unwrap();
-    send(&mut log, 7, 2, 1_000, false);
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), LogOptions { ..log_options(true) }).unwrap();
+    append_producer_batch(&mut log, 7, 2, 1_000, false);
     assert_eq!(log.max_timestamp().unwrap().unwrap().timestamp, Timestamp(5_000));
     assert_eq!(log.offset_for_timestamp(Timestamp(3_000)).unwrap().map(|found| found.offset), Some(Offset(0)));
-    assert_eq!(read_all(&mut log, Offset(4)).len(), 0);
+    assert_eq!(read_values_from(&mut log, Offset(4)).len(), 0);
 }
 
 #[test]
@@ -356,12 +364,12 @@ fn clean_start_read_count_does_not_grow_with_unindexed_batches() {
         let mut log = new_log(&disk);
         log.reconfigure(LogConfig::default());
         for _ in 0..batches {
-            append(&mut log, 1, 10);
+            append_batch(&mut log, 1, 10);
         }
-        sync(&disk, &mut log);
+        sync_log(&disk, &mut log);
         log.close().unwrap();
         let before = disk.read_count();
-        assert_eq!(reopen(&disk, true, Offset(batches)).unwrap().0.log_end(), Offset(batches));
+        assert_eq!(reopen_log(&disk, true, Offset(batches)).unwrap().0.log_end(), Offset(batches));
         disk.read_count() - before
     };
     assert_eq!(reads_with(30), reads_with(1));

@@ -1,6 +1,6 @@
 //! Tests segment rolling against the observed behavior of Apache Kafka 4.4.0.
 
-use super::{DIR, new_log, options};
+use super::{PARTITION_DIR, log_options, new_log};
 use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, LogConfig, LogOptions};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
@@ -14,21 +14,21 @@ fn single_record_batch(timestamp: i64, size: usize) -> Vec<u8> {
 }
 
 /// Appends a batch at `now`.
-fn send(log: &mut Log, now: i64, bytes: &[u8]) -> Result<AppendInfo, AppendError> {
-    log.append(Timestamp(now), &ValidBatch::internal(bytes).unwrap(), LeaderEpoch(0))
+fn append_at_time(log: &mut Log, now: i64, bytes: &[u8]) -> Result<AppendInfo, AppendError> {
+    log.append(Timestamp(now), &ValidBatch::from_internal_batch(bytes).unwrap(), LeaderEpoch(0))
 }
 
-fn log_with(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
+fn log_with_config(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
     let mut log = new_log(disk);
-    let mut config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::clone(&options(false).config) };
+    let mut config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::clone(&log_options(false).config) };
     change(&mut config);
     log.reconfigure(config);
     log
 }
 
 /// Returns each segment's base offset and the size of its file with this suffix.
-fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
-    let all = disk.list(Path::new(DIR)).unwrap().into_iter();
+fn segment_file_sizes(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
+    let all = disk.list_entries(Path::new(PARTITION_DIR)).unwrap().into_iter();
     let of_kind = all.filter_map(|entry| {
         let (base, kind) = crate::parse_file_name(&entry.name)?;
         (kind == suffix).then_some((base.0, entry.len))
@@ -41,44 +41,44 @@ fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
 #[test]
 fn segment_rolls_while_time_index_still_has_room_for_final_entry() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = log_with(&disk, |config| {
+    let mut log = log_with_config(&disk, |config| {
         config.segment_index_bytes = 1_200;
         config.index_interval_bytes = 1;
     });
     for i in 0..300 {
-        send(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
+        append_at_time(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
     }
     log.close().unwrap();
-    assert_eq!(files(&disk, "timeindex"), [(0, 1_188), (100, 1_188), (200, 1_188)]);
-    assert_eq!(files(&disk, "index"), [(0, 792), (100, 792), (200, 792)]);
+    assert_eq!(segment_file_sizes(&disk, "timeindex"), [(0, 1_188), (100, 1_188), (200, 1_188)]);
+    assert_eq!(segment_file_sizes(&disk, "index"), [(0, 792), (100, 792), (200, 792)]);
 }
 
 #[test]
 fn segment_without_timestamps_ages_from_first_append() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
+    let mut log = log_with_config(&disk, |config| config.segment_ms = 1_000);
     for now in [5_000, 6_000, 6_001, 7_500] {
-        send(&mut log, now, &single_record_batch(-1, 10)).unwrap();
+        append_at_time(&mut log, now, &single_record_batch(-1, 10)).unwrap();
     }
-    assert_eq!(files(&disk, "log").iter().map(|(base, _)| *base).collect::<Vec<_>>(), [0, 2, 3]);
+    assert_eq!(segment_file_sizes(&disk, "log").iter().map(|(base, _)| *base).collect::<Vec<_>>(), [0, 2, 3]);
 }
 
 #[test]
 fn retention_uses_file_modification_time_if_records_have_no_timestamps() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = log_with(&disk, |config| config.retention_ms = 1_000);
+    let mut log = log_with_config(&disk, |config| config.retention_ms = 1_000);
     disk.set_time(Timestamp(5_000));
-    send(&mut log, 5_000, &single_record_batch(-1, 10)).unwrap();
+    append_at_time(&mut log, 5_000, &single_record_batch(-1, 10)).unwrap();
     log.roll().unwrap();
     disk.set_time(Timestamp(5_500));
-    send(&mut log, 5_500, &single_record_batch(-1, 10)).unwrap();
+    append_at_time(&mut log, 5_500, &single_record_batch(-1, 10)).unwrap();
     assert!(log.apply_retention(Timestamp(6_000), log.log_end()).unwrap().is_none());
     log.apply_retention(Timestamp(6_001), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(1), Offset(2)));
     // After the log is reopened, retention must get the segment's age from the file's modification time alone.
     log.close().unwrap();
-    let (mut log, _) = super::reopen(&disk, true, Offset::ZERO).unwrap();
-    log.reconfigure(LogConfig { retention_ms: 1_000, ..LogConfig::clone(&options(false).config) });
+    let (mut log, _) = super::reopen_log(&disk, true, Offset::ZERO).unwrap();
+    log.reconfigure(LogConfig { retention_ms: 1_000, ..LogConfig::clone(&log_options(false).config) });
     assert!(log.apply_retention(Timestamp(6_500), log.log_end()).unwrap().is_none());
     log.apply_retention(Timestamp(6_501), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.segment_count()), (Offset(2), 1));
@@ -87,20 +87,21 @@ fn retention_uses_file_modification_time_if_records_have_no_timestamps() {
 #[test]
 fn segment_emptied_by_compaction_does_not_block_retention() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = log_with(&disk, |_| ());
+    let mut log = log_with_config(&disk, |_| ());
     for i in 0..3 {
-        send(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
+        append_at_time(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
         log.roll().unwrap();
     }
     log.close().unwrap();
     for suffix in ["log", "index", "timeindex"] {
-        disk.overwrite(&crate::file_names::path(Path::new(DIR), Offset(0), suffix), &[]);
+        disk.overwrite(&crate::file_names::segment_file_path(Path::new(PARTITION_DIR), Offset(0), suffix), &[]);
     }
     let retain = |change: &dyn Fn(&mut LogConfig)| {
-        let mut config = LogConfig { compact: true, ..LogConfig::clone(&options(true).config) };
+        let mut config = LogConfig { is_compacted: true, ..LogConfig::clone(&log_options(true).config) };
         change(&mut config);
         let disk = disk.clone();
-        let (mut log, _) = Log::open(Arc::new(disk), LogOptions { config: config.into(), ..options(true) }).unwrap();
+        let (mut log, _) =
+            Log::open(Arc::new(disk), LogOptions { config: config.into(), ..log_options(true) }).unwrap();
         log.apply_retention(Timestamp(5_000), log.log_end()).unwrap();
         (log.log_start(), log.log_end(), log.segment_count())
     };
@@ -115,11 +116,11 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
 #[test]
 fn batch_without_timestamp_does_not_trigger_time_based_roll() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
-    send(&mut log, 9_000, &single_record_batch(1_000, 10)).unwrap();
-    send(&mut log, 9_000, &single_record_batch(-1, 10)).unwrap();
+    let mut log = log_with_config(&disk, |config| config.segment_ms = 1_000);
+    append_at_time(&mut log, 9_000, &single_record_batch(1_000, 10)).unwrap();
+    append_at_time(&mut log, 9_000, &single_record_batch(-1, 10)).unwrap();
     assert_eq!(log.segment_count(), 1);
-    send(&mut log, 9_000, &single_record_batch(2_001, 10)).unwrap();
+    append_at_time(&mut log, 9_000, &single_record_batch(2_001, 10)).unwrap();
     assert_eq!(log.segment_count(), 2);
 }
 
@@ -127,7 +128,7 @@ fn batch_without_timestamp_does_not_trigger_time_based_roll() {
 fn duplicate_batch_returns_original_log_append_time() {
     let sent = |append_time: bool| {
         let disk = FaultyMemDisk::new(1);
-        let mut log = log_with(&disk, |_| ());
+        let mut log = log_with_config(&disk, |_| ());
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(7),
             producer_epoch: ProducerEpoch(0),

@@ -1,6 +1,6 @@
 //! Tests that no data is lost from a log directory that Apache Kafka left at any step of a segment swap.
 
-use super::{DIR, Log, append, new_log, options, read_all, sync};
+use super::{Log, PARTITION_DIR, append_batch, log_options, new_log, read_values_from, sync_log};
 use crate::{Disk, FaultyMemDisk, LogError, LogOptions, OpenMode};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,32 +26,32 @@ const STEPS: [SwapStep; 6] = [
     SwapStep::LogRenamedToFinal,
 ];
 
-fn file(base: i64, suffix: &str) -> PathBuf {
-    Path::new(DIR).join(format!("{base:020}.{suffix}"))
+fn segment_file_path(base: i64, suffix: &str) -> PathBuf {
+    Path::new(PARTITION_DIR).join(format!("{base:020}.{suffix}"))
 }
 
-fn read(disk: &FaultyMemDisk, base: i64, suffix: &str) -> Vec<u8> {
-    disk.read(&file(base, suffix)).unwrap().unwrap()
+fn read_segment_file(disk: &FaultyMemDisk, base: i64, suffix: &str) -> Vec<u8> {
+    disk.read(&segment_file_path(base, suffix)).unwrap().unwrap()
 }
 
-fn write(disk: &FaultyMemDisk, base: i64, suffix: &str, bytes: &[u8]) {
-    disk.open(&file(base, suffix), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+fn write_segment_file(disk: &FaultyMemDisk, base: i64, suffix: &str, bytes: &[u8]) {
+    disk.open(&segment_file_path(base, suffix), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
 }
 
-fn rename(disk: &FaultyMemDisk, base: i64, from: &str, to: &str) {
-    disk.rename(&file(base, from), &file(base, to)).unwrap();
+fn rename_segment_file(disk: &FaultyMemDisk, base: i64, from: &str, to: &str) {
+    disk.rename(&segment_file_path(base, from), &segment_file_path(base, to)).unwrap();
 }
 
 /// Creates a synced multi-segment log and returns its base offsets and end offset.
-fn log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
+fn create_multi_segment_log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
     let mut log = new_log(disk);
     for _ in 0..40 {
-        append(&mut log, 2, 60);
+        append_batch(&mut log, 2, 60);
     }
-    sync(disk, &mut log);
+    sync_log(disk, &mut log);
     let end = log.log_end();
     drop(log);
-    let names = disk.list(Path::new(DIR)).unwrap();
+    let names = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
     let base = |name: &str| name.strip_suffix(".log").map(|digits| digits.parse().unwrap());
     (names.iter().filter_map(|entry| base(&entry.name)).collect(), end)
 }
@@ -59,22 +59,27 @@ fn log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
 /// Creates a log whose first two segments are being merged into one. Returns the segment count and end offset expected
 /// after recovery.
 fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
-    let (bases, end) = log(disk);
+    let (bases, end) = create_multi_segment_log(disk);
     let second = bases[1];
-    write(disk, 0, "log.cleaned", &[read(disk, 0, "log"), read(disk, second, "log")].concat());
-    write(disk, 0, "index.cleaned", &read(disk, 0, "index"));
-    write(disk, 0, "timeindex.cleaned", &read(disk, 0, "timeindex"));
+    write_segment_file(
+        disk,
+        0,
+        "log.cleaned",
+        &[read_segment_file(disk, 0, "log"), read_segment_file(disk, second, "log")].concat(),
+    );
+    write_segment_file(disk, 0, "index.cleaned", &read_segment_file(disk, 0, "index"));
+    write_segment_file(disk, 0, "timeindex.cleaned", &read_segment_file(disk, 0, "timeindex"));
     let is_past = |other: SwapStep| step as u8 >= other as u8;
     if is_past(SwapStep::LogRenamedToSwap) {
-        rename(disk, 0, "log.cleaned", "log.swap");
+        rename_segment_file(disk, 0, "log.cleaned", "log.swap");
     }
     if is_past(SwapStep::AllRenamedToSwap) {
-        rename(disk, 0, "index.cleaned", "index.swap");
-        rename(disk, 0, "timeindex.cleaned", "timeindex.swap");
+        rename_segment_file(disk, 0, "index.cleaned", "index.swap");
+        rename_segment_file(disk, 0, "timeindex.cleaned", "timeindex.swap");
     }
     let deletes = |base: i64| {
         for suffix in ["log", "index", "timeindex"] {
-            rename(disk, base, suffix, &format!("{suffix}.deleted"));
+            rename_segment_file(disk, base, suffix, &format!("{suffix}.deleted"));
         }
     };
     if is_past(SwapStep::FirstSourceDeleted) {
@@ -84,22 +89,23 @@ fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
         deletes(second);
     }
     if is_past(SwapStep::LogRenamedToFinal) {
-        rename(disk, 0, "log.swap", "log");
+        rename_segment_file(disk, 0, "log.swap", "log");
     }
     disk.sync_filesystem(Path::new("/d")).unwrap();
     (bases.len() - usize::from(is_past(SwapStep::AllRenamedToSwap)), end)
 }
 
-fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, LogError> {
-    let options = LogOptions { recovery_point, ..options(clean) };
+fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, LogError> {
+    let options = LogOptions { recovery_point, ..log_options(clean) };
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
 fn assert_log_intact(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: bool, when: &str) {
-    let mut log = open(disk, end, clean).unwrap_or_else(|error| panic!("{when}: {error}"));
+    let mut log = open_log(disk, end, clean).unwrap_or_else(|error| panic!("{when}: {error}"));
     assert_eq!((log.log_start(), log.log_end(), log.segment_count()), (Offset::ZERO, end, segments), "{when}");
-    assert_eq!(read_all(&mut log, Offset::ZERO), (0..end.0).collect::<Vec<_>>(), "{when}");
-    let names: Vec<String> = disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).collect();
+    assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..end.0).collect::<Vec<_>>(), "{when}");
+    let names: Vec<String> =
+        disk.list_entries(Path::new(PARTITION_DIR)).unwrap().into_iter().map(|entry| entry.name).collect();
     let is_left = |name: &String| [".swap", ".cleaned", ".deleted"].iter().any(|mark| name.ends_with(mark));
     assert!(!names.iter().any(is_left), "{when}: {names:?}");
 }
@@ -124,7 +130,7 @@ fn power_loss_while_completing_swap_loses_nothing() {
                 let disk = FaultyMemDisk::new(seed);
                 let (segments, end) = interrupt_swap_at(&disk, step);
                 disk.schedule_power_loss(operation);
-                drop(open(&disk, end, false).unwrap());
+                drop(open_log(&disk, end, false).unwrap());
                 let Some(crashed) = disk.take_crashed_disk() else { break };
                 power_losses += 1;
                 assert_log_intact(
@@ -146,19 +152,19 @@ fn power_loss_while_completing_swap_loses_nothing() {
 fn interrupted_segment_split_is_completed_only_if_both_halves_are_ready() {
     for ready in [false, true] {
         let disk = FaultyMemDisk::new(1);
-        let (bases, end) = log(&disk);
+        let (bases, end) = create_multi_segment_log(&disk);
         let second = bases[1];
-        let halves = [read(&disk, 0, "log"), read(&disk, second, "log")];
+        let halves = [read_segment_file(&disk, 0, "log"), read_segment_file(&disk, second, "log")];
         for suffix in ["log", "index", "timeindex"] {
-            disk.remove_file(&file(second, suffix)).unwrap();
+            disk.remove_file(&segment_file_path(second, suffix)).unwrap();
         }
         let both = halves.concat();
-        write(&disk, 0, if ready { "log.deleted" } else { "log" }, &both);
+        write_segment_file(&disk, 0, if ready { "log.deleted" } else { "log" }, &both);
         if ready {
-            disk.remove_file(&file(0, "log")).unwrap();
+            disk.remove_file(&segment_file_path(0, "log")).unwrap();
         }
-        write(&disk, second, "log.swap", &halves[1]);
-        write(&disk, 0, if ready { "log.swap" } else { "log.cleaned" }, &halves[0]);
+        write_segment_file(&disk, second, "log.swap", &halves[1]);
+        write_segment_file(&disk, 0, if ready { "log.swap" } else { "log.cleaned" }, &halves[0]);
         disk.sync_filesystem(Path::new("/d")).unwrap();
         assert_log_intact(&disk, end, bases.len() - usize::from(!ready), false, &format!("ready: {ready}"));
     }
@@ -168,8 +174,8 @@ fn interrupted_segment_split_is_completed_only_if_both_halves_are_ready() {
 fn corrupt_swap_segment_is_reported_and_nothing_is_removed() {
     let disk = FaultyMemDisk::new(1);
     let (_, end) = interrupt_swap_at(&disk, SwapStep::AllRenamedToSwap);
-    disk.flip_bit(&file(0, "log.swap"), 100, 1);
-    let before = disk.list(Path::new(DIR)).unwrap().len();
-    assert!(matches!(open(&disk, end, false), Err(LogError::Corrupt { .. })));
-    assert_eq!(disk.list(Path::new(DIR)).unwrap().len(), before);
+    disk.flip_bit(&segment_file_path(0, "log.swap"), 100, 1);
+    let before = disk.list_entries(Path::new(PARTITION_DIR)).unwrap().len();
+    assert!(matches!(open_log(&disk, end, false), Err(LogError::Corrupt { .. })));
+    assert_eq!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().len(), before);
 }

@@ -1,25 +1,25 @@
 //! Logs whose oldest records are in tiered storage only.
 
-use super::{DIR, append, options, read_all, sync};
-use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, ReadError, commit};
+use super::{PARTITION_DIR, append_batch, log_options, read_values_from, sync_log};
+use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, ReadError, commit_pending_syncs};
 use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Returns options for a tiered log with zero local retention.
-fn tiered(log_start: Offset, clean: bool) -> LogOptions {
-    let before = options(clean);
+fn tiered_log_options(log_start: Offset, clean: bool) -> LogOptions {
+    let before = log_options(clean);
     let config = LogConfig { tiered: true, retention_ms: 0, ..LogConfig::clone(&before.config) };
     LogOptions { config: config.into(), log_start, ..before }
 }
 
 fn filled_log(disk: &FaultyMemDisk) -> Log {
     disk.create_dir(Path::new("/d")).unwrap();
-    let mut log = Log::create(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
+    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
-    sync(disk, &mut log);
+    sync_log(disk, &mut log);
     log
 }
 
@@ -42,7 +42,7 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     apply_retention(&mut log);
     assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].base_offset));
     assert!(matches!(log.read(Offset(0), log.log_end(), 100, true), Err(ReadError::OutOfRange { .. })));
-    assert_eq!(read_all(&mut log, closed[1].base_offset).len() as i64, 180 - closed[1].base_offset.0);
+    assert_eq!(read_values_from(&mut log, closed[1].base_offset).len() as i64, 180 - closed[1].base_offset.0);
     assert_eq!(
         log.epochs().entries()[0].start,
         Offset::ZERO,
@@ -61,7 +61,7 @@ fn log_start_offset_in_tiered_storage_survives_restart() {
     assert_eq!(log.delete_records(Offset(5), end), Ok(Offset(5)));
     log.close().unwrap();
     drop(log);
-    let (mut log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset(5), true)).unwrap();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset(5), true)).unwrap();
     assert_eq!(
         (log.log_start(), log.local_start(), log.remote_end_offset()),
         (Offset(5), closed[2].base_offset, Offset::ZERO)
@@ -103,10 +103,12 @@ fn reset_from_remote_starts_local_log_at_end_of_tiered_storage() {
     assert_eq!(log.epochs().latest(), Some(LeaderEpoch(2)));
     log.close().unwrap();
     drop(log);
-    let (log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset(7), true)).unwrap();
+    let (log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset(7), true)).unwrap();
     assert_eq!((log.log_start(), log.local_start()), (Offset(7), Offset(500)));
     assert_eq!(log.epochs().epoch_for_offset(Offset(100)), Some(LeaderEpoch(2)));
-    assert!(disk.list(Path::new(DIR)).unwrap().iter().any(|entry| entry.name.ends_with("500.snapshot")));
+    assert!(
+        disk.list_entries(Path::new(PARTITION_DIR)).unwrap().iter().any(|entry| entry.name.ends_with("500.snapshot"))
+    );
 }
 
 /// Regression test: after a crash, recovery rebuilt the epochs from the local segments only, so no remote segment was
@@ -115,21 +117,21 @@ fn reset_from_remote_starts_local_log_at_end_of_tiered_storage() {
 fn leader_epochs_of_tiered_records_survive_crash() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
-    let mut log = Log::create(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
+    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
     for _ in 0..60 {
-        append(&mut log, 3, 20);
+        append_batch(&mut log, 3, 20);
     }
     // Commit without flushing.
     let ticket = log.prepare_sync().unwrap().unwrap();
-    commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
+    commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let closed = log.closed_segments(log.log_end()).unwrap();
     log.set_tiered(Offset::ZERO, closed[2].base_offset);
     apply_retention(&mut log);
     let ticket = log.prepare_sync().unwrap();
-    commit(&disk, Path::new("/d"), None, &Vec::from_iter(ticket)).unwrap();
+    commit_pending_syncs(&disk, Path::new("/d"), None, &Vec::from_iter(ticket)).unwrap();
     drop(log);
     let disk = disk.crash();
-    let (log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
+    let (log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
     assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[2].base_offset));
     assert_eq!(log.epochs().epoch_for_offset(Offset::ZERO), Some(LeaderEpoch(0)));
 }

@@ -1,6 +1,6 @@
 //! Tests timestamp lookups, including in compressed batches.
 
-use super::{append, new_log, options, sync};
+use super::{append_batch, log_options, new_log, sync_log};
 use crate::{Disk, FaultyMemDisk, LogConfig};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord, ValidBatch};
 use types::{LeaderEpoch, Offset, Timestamp};
@@ -20,8 +20,9 @@ fn max_decompressed_message_bytes_bounds_one_record_not_the_batch() {
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
-        log.reconfigure(LogConfig { max_decompressed_bytes: 1_000, ..LogConfig::clone(&options(false).config) });
-        log.append(Timestamp(0), &ValidBatch::internal(&compressed_batch(codec)).unwrap(), LeaderEpoch(0)).unwrap();
+        log.reconfigure(LogConfig { max_decompressed_bytes: 1_000, ..LogConfig::clone(&log_options(false).config) });
+        log.append(Timestamp(0), &ValidBatch::from_internal_batch(&compressed_batch(codec)).unwrap(), LeaderEpoch(0))
+            .unwrap();
         let found = log.offset_for_timestamp(Timestamp(1_009)).unwrap().unwrap();
         assert_eq!((found.offset, found.timestamp), (Offset(9), Timestamp(1_009)), "{codec:?}");
         assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(9), "{codec:?}");
@@ -33,16 +34,21 @@ fn only_data_appended_by_this_process_is_assumed_cached() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
-        log.append(Timestamp(0), &ValidBatch::internal(&compressed_batch(Codec::Lz4)).unwrap(), LeaderEpoch(0))
-            .unwrap();
+        log.append(
+            Timestamp(0),
+            &ValidBatch::from_internal_batch(&compressed_batch(Codec::Lz4)).unwrap(),
+            LeaderEpoch(0),
+        )
+        .unwrap();
     }
     let end = log.log_end();
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, 0);
     log.close().unwrap();
-    let (mut log, _) = super::reopen(&disk, true, Offset::ZERO).unwrap();
+    let (mut log, _) = super::reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, u64::MAX);
     let size = log.size_bytes();
-    log.append(Timestamp(0), &ValidBatch::internal(&compressed_batch(Codec::Lz4)).unwrap(), LeaderEpoch(0)).unwrap();
+    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&compressed_batch(Codec::Lz4)).unwrap(), LeaderEpoch(0))
+        .unwrap();
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, size);
     log.roll().unwrap();
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, u64::MAX);
@@ -59,15 +65,15 @@ fn indexes_of_segment_ending_at_recovery_point_are_rebuilt() {
     for time in [1_000, 5_000, 1_001, 1_002, 1_003, 1_004, 1_005] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(time), value: Some(&[7; 150]), ..NewRecord::default() });
-        log.append(Timestamp(0), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
+        log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
     }
-    sync(&disk, &mut log);
+    sync_log(&disk, &mut log);
     log.roll().unwrap();
     let recovery_point = log.log_end();
     drop(log);
     // Simulate a crash in which only one of the indexes reached the disk.
-    disk.overwrite(&std::path::Path::new(super::DIR).join("00000000000000000000.timeindex"), &[]);
-    let (mut log, _) = super::reopen(&disk, false, recovery_point).unwrap();
+    disk.overwrite(&std::path::Path::new(super::PARTITION_DIR).join("00000000000000000000.timeindex"), &[]);
+    let (mut log, _) = super::reopen_log(&disk, false, recovery_point).unwrap();
     assert_eq!((log.log_end(), log.segment_count()), (Offset(7), 2));
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(1));
     assert_eq!(log.offset_for_timestamp(Timestamp(4_000)).unwrap().unwrap().offset, Offset(1));
@@ -78,12 +84,12 @@ fn close_writes_final_time_index_entry_even_after_flush() {
     let entries = |flushes: bool| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
-        append(&mut log, 2, 10);
+        append_batch(&mut log, 2, 10);
         if flushes {
-            sync(&disk, &mut log);
+            sync_log(&disk, &mut log);
         }
         log.close().unwrap();
-        disk.read(&std::path::Path::new(super::DIR).join("00000000000000000000.timeindex")).unwrap().unwrap()
+        disk.read(&std::path::Path::new(super::PARTITION_DIR).join("00000000000000000000.timeindex")).unwrap().unwrap()
     };
     assert_eq!(entries(false).len(), 12, "a closed segment should index its largest timestamp, as in Kafka");
     assert_eq!(entries(true), entries(false));
@@ -95,7 +101,7 @@ fn append_with_timestamps(log: &mut crate::Log, times: &[i64]) {
     for time in times {
         builder.append(&NewRecord { timestamp: Timestamp(*time), value: Some(&[7; 150]), ..NewRecord::default() });
     }
-    log.append(Timestamp(0), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
+    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
 }
 
 /// Regression test: ListOffsets returned -1 if the segment's record with the largest timestamp was deleted while others

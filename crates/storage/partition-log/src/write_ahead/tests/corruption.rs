@@ -3,31 +3,31 @@
 
 use super::super::block::CONTROL_SLOT_POSITIONS;
 use super::super::live_blocks::find_live_blocks;
-use super::{TEST_AREA_BYTES, append, commit_logs, file, logs};
-use crate::write_ahead::{ALIGN, FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay};
-use crate::{Committed, Disk, FaultyMemDisk, LogError, OpenMode};
+use super::{TEST_AREA_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file};
+use crate::write_ahead::{ALIGNMENT_BYTES, FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay};
+use crate::{CommitMethod, Disk, FaultyMemDisk, LogError, OpenMode};
 use std::path::{Path, PathBuf};
 
-fn path() -> PathBuf {
+fn wal_path() -> PathBuf {
     Path::new("/d").join(WRITE_AHEAD_FILE)
 }
 
 /// Runs `count` rounds, each of which writes one block.
 fn run_commits(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [crate::Log], count: usize) {
     for _ in 0..count {
-        append(logs, 10);
-        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WalSynced);
+        append_to_each_log(logs, 10);
+        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), CommitMethod::WalSynced);
     }
 }
 
 /// Replays a file with these contents and returns the block count. Checks that the file is removed on success and kept
 /// on failure.
 fn replay_block_count(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogError> {
-    drop(disk.open(&path(), OpenMode::Write).unwrap());
-    disk.overwrite(&path(), bytes);
-    let replayed = replay(disk, Path::new("/d")).map(|replayed| replayed.blocks);
+    drop(disk.open(&wal_path(), OpenMode::Write).unwrap());
+    disk.overwrite(&wal_path(), bytes);
+    let replayed = replay(disk, Path::new("/d")).map(|replayed| replayed.block_count);
     assert_eq!(
-        disk.read(&path()).unwrap().is_some(),
+        disk.read(&wal_path()).unwrap().is_some(),
         replayed.is_err(),
         "the file should be kept only if replay fails"
     );
@@ -41,13 +41,13 @@ const SLOT_BYTES: usize = 36;
 fn bit_flip_in_one_control_slot_is_harmless() {
     for retired in [0, 1, 2] {
         let disk = FaultyMemDisk::new(1);
-        let (write_ahead, mut logs) = logs(&disk, 5);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
         for _ in 0..retired {
             run_commits(&disk, &write_ahead, &mut logs, 1);
             assert!(write_ahead.retire_area().unwrap());
         }
         run_commits(&disk, &write_ahead, &mut logs, 3);
-        let intact = file(&disk);
+        let intact = read_wal_file(&disk);
         for slot in CONTROL_SLOT_POSITIONS {
             for bit in 0..SLOT_BYTES * 8 {
                 let mut bad = intact.clone();
@@ -61,9 +61,9 @@ fn bit_flip_in_one_control_slot_is_harmless() {
 #[test]
 fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
-    let mut bad = file(&disk);
+    let mut bad = read_wal_file(&disk);
     CONTROL_SLOT_POSITIONS.iter().for_each(|at| bad[*at as usize + 20] ^= 4);
     assert!(matches!(replay_block_count(&disk, &bad), Err(LogError::Corrupt { .. })));
     // A control record torn while the file was being created is harmless, because nothing was acknowledged yet.
@@ -75,20 +75,20 @@ fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
 #[test]
 fn corrupt_block_in_retiring_area_is_reported() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 2);
-    let before = file(&disk);
+    let before = read_wal_file(&disk);
     assert!(write_ahead.retire_area().unwrap());
     run_commits(&disk, &write_ahead, &mut logs, 1);
     // Simulate a power loss before the control record marks the segments as synced.
-    let mut left = file(&disk);
+    let mut left = read_wal_file(&disk);
     let (control, _) = before.split_at(FIRST_AREA_POSITION as usize);
     left[..control.len()].copy_from_slice(control);
     assert_eq!(replay_block_count(&disk, &left).unwrap(), 3);
     for block in 0..2 {
         for at in [0, 9, 20, 25, 29, 40, 100] {
             let mut bad = left.clone();
-            bad[(FIRST_AREA_POSITION + block * ALIGN) as usize + at] ^= 4;
+            bad[(FIRST_AREA_POSITION + block * ALIGNMENT_BYTES) as usize + at] ^= 4;
             let found = replay_block_count(&disk, &bad);
             assert!(matches!(found, Err(LogError::Corrupt { .. })), "block {block} byte {at}: {found:?}");
         }
@@ -106,29 +106,29 @@ fn corrupt_block_in_retiring_area_is_reported() {
 /// Returns `left` with a control record that marks its first area as retired.
 fn with_first_area_retired(left: &[u8]) -> Vec<u8> {
     let other = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&other, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&other, 5);
     run_commits(&other, &write_ahead, &mut logs, 2);
     assert!(write_ahead.retire_area().unwrap());
     let mut bytes = left.to_vec();
-    bytes[..FIRST_AREA_POSITION as usize].copy_from_slice(&file(&other)[..FIRST_AREA_POSITION as usize]);
+    bytes[..FIRST_AREA_POSITION as usize].copy_from_slice(&read_wal_file(&other)[..FIRST_AREA_POSITION as usize]);
     bytes
 }
 
 #[test]
 fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
     let disk = FaultyMemDisk::new(1);
-    let (write_ahead, mut logs) = logs(&disk, 5);
+    let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
-    let mut bad = file(&disk);
+    let mut bad = read_wal_file(&disk);
     let (from, to) = (FIRST_AREA_POSITION as usize, (FIRST_AREA_POSITION + TEST_AREA_BYTES) as usize);
     bad.resize(to, 0);
     let header = bad[from..from + 32].to_vec();
-    for at in (from..to).step_by(ALIGN as usize) {
+    for at in (from..to).step_by(ALIGNMENT_BYTES as usize) {
         bad[at..at + 32].copy_from_slice(&header);
         let len = u32::try_from(to - at).unwrap();
         bad[at + 24..at + 28].copy_from_slice(&len.to_be_bytes());
     }
-    let error = find_live_blocks(&path(), &bad, true).err().expect("refused");
+    let error = find_live_blocks(&wal_path(), &bad, true).err().expect("refused");
     assert!(error.to_string().contains("than a power loss can explain"), "{error}");
 }
 
@@ -138,12 +138,12 @@ fn power_loss_during_control_write_leaves_valid_slot() {
     for operation in 0..8 {
         for seed in 0..10 {
             let disk = FaultyMemDisk::new(seed);
-            let (write_ahead, mut logs) = logs(&disk, 5);
+            let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
             run_commits(&disk, &write_ahead, &mut logs, 2);
             disk.schedule_power_loss(operation);
             assert!(write_ahead.retire_area().unwrap());
             let Some(after) = disk.take_crashed_disk() else { continue };
-            found.push(replay(&after, Path::new("/d")).unwrap().blocks);
+            found.push(replay(&after, Path::new("/d")).unwrap().block_count);
         }
     }
     assert!(found.contains(&2) && found.contains(&0), "{found:?}");

@@ -8,11 +8,11 @@
 //!   topic.
 //! - A record that survived one recovery survives all later ones.
 
-use super::{batch, options, values};
-use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove, replay};
+use super::{build_batch, log_options, read_values};
+use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove_wal_file, replay};
 use crate::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush, commit, flush_files,
-    flush_names,
+    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush, commit_pending_syncs,
+    flush_files, flush_names,
 };
 use proptest::prelude::*;
 use record::ValidBatch;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
-const LOGS: usize = 5;
+const LOG_COUNT: usize = 5;
 
 /// The mechanism that is deliberately broken, for negative controls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl ModelRun {
         let mut run =
             ModelRun { dummy_wal: Arc::clone(&wal), disk, disabled, wal, logs: Vec::new(), rng, next_value: 0 };
         run.dummy_wal = new_wal(&run.disk, disabled, &mut run.rng);
-        for at in 0..LOGS {
+        for at in 0..LOG_COUNT {
             let (dir_name, id) = (format!("t-{at}"), Uuid::random(&mut run.rng));
             run.logs.push(ModelPartition {
                 dir_name,
@@ -124,7 +124,7 @@ impl ModelRun {
                 checkpoint: Offset::ZERO,
                 lowered_checkpoint: Offset(i64::MAX),
             });
-            run.create(at);
+            run.create_log(at);
         }
         run
     }
@@ -142,9 +142,9 @@ impl ModelRun {
         log.attach_wal(Arc::clone(wal), id);
     }
 
-    fn create(&mut self, at: usize) {
+    fn create_log(&mut self, at: usize) {
         let (disk, id) = (self.faulty_disk(), self.logs[at].id);
-        let mut log = Log::create(disk, options(self.dir(at), Offset::ZERO, false)).unwrap();
+        let mut log = Log::create(disk, log_options(self.dir(at), Offset::ZERO, false)).unwrap();
         log.write_topic_id(id).unwrap();
         self.attach_wal(&mut log, id);
         let known = &mut self.logs[at];
@@ -160,8 +160,8 @@ impl ModelRun {
         let count = 1 + i64::from(arg % 3);
         let first = self.next_value;
         self.next_value += count;
-        let bytes = batch(first, count, usize::from(arg % 300));
-        let valid = ValidBatch::internal(&bytes).unwrap();
+        let bytes = build_batch(first, count, usize::from(arg % 300));
+        let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
         let append = if arg % 7 < 4 { Log::append_buffered } else { Log::append };
         append(self.log(at), Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
         self.logs[at].values.extend(first..first + count);
@@ -176,13 +176,13 @@ impl ModelRun {
         // with only a few dirty segments also use the write-ahead file.
         (0..4).for_each(|_| self.wal.on_commit_start(types::Monotonic::default()));
         let disk = self.faulty_disk();
-        commit(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
+        commit_pending_syncs(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
         for known in &mut self.logs {
             known.acked_count = known.values.len();
         }
     }
 
-    fn retire(&mut self) {
+    fn retire_wal_area(&mut self) {
         if self.disabled == DisabledMechanism::NoRetire {
             self.wal.assume_segments_synced();
         }
@@ -233,13 +233,13 @@ impl ModelRun {
     }
 
     /// Deletes a topic and recreates it with the same name.
-    fn recreate(&mut self, at: usize) {
+    fn recreate_topic(&mut self, at: usize) {
         let from = self.dir(at);
         let renamed = from.with_extension(format!("{:032x}-delete", Uuid::random(&mut self.rng).0));
         self.disk.rename(&from, &renamed).unwrap();
         self.disk.sync_dir(Path::new(ROOT)).unwrap();
         self.logs[at].id = Uuid::random(&mut self.rng);
-        self.create(at);
+        self.create_log(at);
     }
 
     fn run_retention(&mut self, at: usize, arg: u16) {
@@ -261,9 +261,9 @@ impl ModelRun {
         self.flush(true);
         self.wal.remove().unwrap();
         assert!(self.disk.read(&Path::new(ROOT).join(WRITE_AHEAD_FILE)).unwrap().is_none());
-        for at in 0..LOGS {
+        for at in 0..LOG_COUNT {
             let (disk, id, point) = (self.faulty_disk(), self.logs[at].id, self.log(at).recovery_point());
-            let (mut log, _) = Log::open(disk, options(self.dir(at), point, true)).unwrap();
+            let (mut log, _) = Log::open(disk, log_options(self.dir(at), point, true)).unwrap();
             self.attach_wal(&mut log, id);
             log.delete_records(Offset(self.logs[at].start), log.log_end()).unwrap();
             let known = &mut self.logs[at];
@@ -288,7 +288,7 @@ impl ModelRun {
             }
         }
         self.wal = new_wal(&self.disk, self.disabled, &mut self.rng);
-        (0..LOGS).try_for_each(|at| self.check_recovered(at))
+        (0..LOG_COUNT).try_for_each(|at| self.check_recovered(at))
     }
 
     fn open_all(&mut self) -> Result<(), crate::LogError> {
@@ -296,24 +296,24 @@ impl ModelRun {
         // Sync first, as opening a log directory does.
         disk.sync_filesystem(Path::new(ROOT)).unwrap();
         if self.disabled == DisabledMechanism::NoReplay {
-            remove(disk.as_ref(), Path::new(ROOT))?;
+            remove_wal_file(disk.as_ref(), Path::new(ROOT))?;
         } else {
             replay(disk.as_ref(), Path::new(ROOT))?;
         }
-        for at in 0..LOGS {
+        for at in 0..LOG_COUNT {
             let known = &self.logs[at];
             let dir = self.dir(at);
             // As a node does, create a missing directory and rename one that belongs to another topic.
             let id = crate::topic_id::topic_id(disk.as_ref(), &dir).ok().flatten();
             let log = if id == Some(known.id) {
-                Log::open(Arc::clone(&disk), options(dir, known.checkpoint, false))?.0
+                Log::open(Arc::clone(&disk), log_options(dir, known.checkpoint, false))?.0
             } else {
-                if disk.list(&dir).is_ok() {
+                if disk.list_entries(&dir).is_ok() {
                     let renamed = dir.with_extension(format!("{:032x}-stray", Uuid::random(&mut self.rng).0));
                     disk.rename(&dir, &renamed).unwrap();
                     disk.sync_dir(Path::new(ROOT)).unwrap();
                 }
-                let mut log = Log::create(Arc::clone(&disk), options(dir, Offset::ZERO, false))?;
+                let mut log = Log::create(Arc::clone(&disk), log_options(dir, Offset::ZERO, false))?;
                 log.write_topic_id(known.id)?;
                 log
             };
@@ -332,7 +332,7 @@ impl ModelRun {
         if end < known.acked_count {
             return Err(format!("{dir}: acknowledged up to {}, found up to {end}", known.acked_count));
         }
-        let found = values(&mut log);
+        let found = read_values(&mut log);
         let is = |written: &[i64]| end <= written.len() && found == written[start.min(end)..end];
         let is_before = is(&known.previous_values);
         if !is(&known.values) && !is_before {
@@ -351,7 +351,7 @@ impl ModelRun {
     }
 
     fn step(&mut self, kind: u8, arg: u16) -> CheckResult {
-        let at = usize::from(arg) % LOGS;
+        let at = usize::from(arg) % LOG_COUNT;
         let before: Vec<_> = self.logs.iter().map(|known| (known.acked_count, known.checkpoint)).collect();
         let ids: Vec<Uuid> = self.logs.iter().map(|known| known.id).collect();
         for known in &mut self.logs {
@@ -359,16 +359,16 @@ impl ModelRun {
         }
         match kind % 32 {
             0..=11 => self.append(at, arg / 5),
-            12 => (0..LOGS).for_each(|at| self.append(at, arg)),
+            12 => (0..LOG_COUNT).for_each(|at| self.append(at, arg)),
             13..=18 => self.commit_all(),
-            19 => self.retire(),
+            19 => self.retire_wal_area(),
             20 => {
                 self.flush(false);
                 self.logs.iter_mut().for_each(|known| known.checkpoint = known.log.as_ref().unwrap().recovery_point());
             }
             21 => self.log(at).roll().unwrap(),
             22..=23 => self.truncate(at, arg / 5),
-            24 => self.recreate(at),
+            24 => self.recreate_topic(at),
             25 => self.run_retention(at, arg / 5),
             26 => self.restart(),
             // Simulate a killed process, which leaves the page cache intact.

@@ -1,7 +1,7 @@
 //! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
 //! requests and injects failures.
 
-use super::{block_on, open, segment};
+use super::{block_on, open_store_and_reader, segment};
 use crate::settings::{Backend, Secret};
 use crate::{RemoteStorageError, StoreSettings};
 use hyper::body::Incoming;
@@ -92,7 +92,7 @@ impl FaultyS3Service {
         Ok(Response::builder().status(status).body(Body::empty()).unwrap())
     }
 
-    fn count(&self, method: &Method, part: &str) -> usize {
+    fn count_requests(&self, method: &Method, part: &str) -> usize {
         self.requests
             .lock()
             .iter()
@@ -112,15 +112,15 @@ fn multipart_upload_round_trips_despite_s3_failures() {
     block_on(async {
         let dir = TempDir::new("s3-failing");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
-        let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
         store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
-        assert!(gate.count(&Method::PUT, "partNumber=2") > 0);
+        assert!(gate.count_requests(&Method::PUT, "partNumber=2") > 0);
         let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
         let mut read = vec![0; records.len()];
         assert!(records.read_at(0, &mut read) == file.0.len() && read == file.0);
-        store.delete(&copied.topic_partition, &copied.segment).await.unwrap();
-        assert_eq!(store.list().await.unwrap(), []);
+        store.delete_segment(&copied.topic_partition, &copied.segment).await.unwrap();
+        assert_eq!(store.list_objects().await.unwrap(), []);
     });
 }
 
@@ -133,12 +133,15 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     block_on(async {
         let dir = TempDir::new("s3-half");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
-        let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
         let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
         assert!(matches!(put, Err(RemoteStorageError::Unavailable(_))), "{put:?}");
-        assert_eq!((gate.count(&Method::PUT, "partNumber=1"), gate.count(&Method::DELETE, "uploadId")), (1, 1));
-        assert_eq!(store.list().await.unwrap(), []);
+        assert_eq!(
+            (gate.count_requests(&Method::PUT, "partNumber=1"), gate.count_requests(&Method::DELETE, "uploadId")),
+            (1, 1)
+        );
+        assert_eq!(store.list_objects().await.unwrap(), []);
         assert!(matches!(reader.read(&copied, Offset(0), 1, true).await, Err(RemoteStorageError::NotFound(_))));
     });
 }
@@ -148,7 +151,8 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
 fn wrong_s3_secret_fails_upload_without_appearing_in_the_error() {
     block_on(async {
         let dir = TempDir::new("s3-secret");
-        let (store, _) = open(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
+        let (store, _) =
+            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
         let (copied, file, indexes) = segment(0, 3, b"v");
         let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
         let message = put.unwrap_err().to_string();
@@ -166,8 +170,12 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
         let dir = TempDir::new("s3-turns");
         let (gate, settings) = FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
-        let (store, reader) =
-            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes: 2 * chunk_bytes, ..settings });
+        let (store, reader) = open_store_and_reader(StoreSettings {
+            chunk_bytes,
+            cache_bytes,
+            read_ahead_bytes: 2 * chunk_bytes,
+            ..settings
+        });
         let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 400, &[7; 75])).collect();
         for (copied, file, indexes) in &segments {
             store.upload_segment((&copied.topic_partition, &copied.segment), file, indexes, u64::MAX).await.unwrap();
@@ -179,7 +187,7 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
                 assert_eq!(reader.read(copied, from, len / 20, true).await.unwrap().len(), len / 20);
             }
         }
-        let (chunks, fetched) = (segments.len() * len.div_ceil(CHUNK_BYTES), gate.count(&Method::GET, ".log"));
+        let (chunks, fetched) = (segments.len() * len.div_ceil(CHUNK_BYTES), gate.count_requests(&Method::GET, ".log"));
         assert!(fetched <= chunks * 3 / 2, "{fetched} requests for {chunks} chunks");
     });
 }

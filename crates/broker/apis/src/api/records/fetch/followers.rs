@@ -8,7 +8,7 @@
 //!   first acks=all write could wait for `replica.fetch.wait.max.ms`. Apache Kafka returns an empty response to a
 //!   nudge, and its followers never send one.
 
-use super::plan::{Plan, Target};
+use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
 use parking_lot::Mutex;
 use partition::partition::Signal;
@@ -23,31 +23,39 @@ const SWEEPS_PER_LAG_TIME: u32 = 6;
 
 /// The delayed follower fetches. The connection and pipelining limits bound the list.
 #[derive(Default)]
-pub struct DelayedFollowerFetches(Mutex<Vec<Entry>>);
+pub struct DelayedFollowerFetches(Mutex<Vec<DelayedFetchEntry>>);
 
-struct Entry {
+struct DelayedFetchEntry {
     follower: NodeId,
     session: Option<i32>,
     signal: Arc<Signal>,
 }
 
 /// A guard that keeps a delayed follower fetch registered until the guard is dropped.
-pub(super) struct Listed {
+pub(super) struct DelayedFetchGuard {
     broker: Arc<Broker>,
     signal: Arc<Signal>,
 }
 
-impl Drop for Listed {
+impl Drop for DelayedFetchGuard {
     fn drop(&mut self) {
         self.broker.follower_fetches.0.lock().retain(|entry| !Arc::ptr_eq(&entry.signal, &self.signal));
     }
 }
 
 /// Registers a follower fetch that is about to wait for `signal`. Returns `None` for a consumer fetch.
-pub(super) fn list(broker: &Arc<Broker>, plan: &Plan, signal: &Arc<Signal>) -> Option<Listed> {
-    let entry = Entry { follower: plan.follower?.node, session: plan.kind.session(), signal: Arc::clone(signal) };
+pub(super) fn register_delayed_fetch(
+    broker: &Arc<Broker>,
+    plan: &FetchPlan,
+    signal: &Arc<Signal>,
+) -> Option<DelayedFetchGuard> {
+    let entry = DelayedFetchEntry {
+        follower: plan.follower?.node,
+        session: plan.kind.session_id(),
+        signal: Arc::clone(signal),
+    };
     broker.follower_fetches.0.lock().push(entry);
-    Some(Listed { broker: Arc::clone(broker), signal: Arc::clone(signal) })
+    Some(DelayedFetchGuard { broker: Arc::clone(broker), signal: Arc::clone(signal) })
 }
 
 /// Completes a follower's delayed fetches.
@@ -60,8 +68,8 @@ pub(super) fn complete_delayed(broker: &Broker, follower: NodeId) {
 
 /// Marks the partitions on which the follower is fully caught up as idle in its fetch session. `caught_up` pairs each
 /// partition with the log start offset that was sent to the follower.
-pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &Plan, caught_up: &[(&Target, Offset)]) {
-    let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), caught_up.is_empty()) else {
+pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &FetchPlan, caught_up: &[(&FetchTarget, Offset)]) {
+    let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session_id(), caught_up.is_empty()) else {
         return;
     };
     let lag_max = Duration::from_millis(broker.context.config.get_i64("replica.lag.time.max.ms").unsigned_abs());

@@ -12,7 +12,7 @@ use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 const READ_COMMITTED: i8 = 1;
 /// The replica id of consumers.
-const CONSUMER: i32 = -1;
+const CONSUMER_REPLICA_ID: i32 = -1;
 /// The first version whose consumers may be redirected to a follower.
 const RACK_ID_MIN_VERSION: i16 = 11;
 
@@ -24,7 +24,7 @@ pub(super) struct ClientLocation {
 
 impl ClientLocation {
     /// Returns whether the broker is unfenced, in this rack and reachable on the consumer's listener.
-    pub(super) fn has(&self, broker: &BrokerRegistration) -> bool {
+    pub(super) fn is_served_by(&self, broker: &BrokerRegistration) -> bool {
         !broker.is_fenced()
             && broker.record.rack.as_deref() == Some(&self.rack)
             && broker.endpoint(&self.listener).is_some()
@@ -32,7 +32,7 @@ impl ClientLocation {
 }
 
 /// One partition that a Fetch request reads.
-pub(super) struct Target {
+pub(super) struct FetchTarget {
     pub(super) key: PartitionKey,
     pub(super) partition: Result<Arc<Partition>, ApiError>,
     pub(super) offset: Offset,
@@ -43,7 +43,7 @@ pub(super) struct Target {
     pub(super) last_fetched_epoch: LeaderEpoch,
 }
 
-impl Target {
+impl FetchTarget {
     /// Returns whether the partition is missing from the metadata, as after its topic's deletion.
     pub(super) fn is_unknown(&self) -> bool {
         let code = self.partition.as_ref().err().map(|error| error.code);
@@ -52,9 +52,9 @@ impl Target {
 }
 
 /// A Fetch request whose session and topics have been resolved to the partitions to read.
-pub(super) struct Plan {
+pub(super) struct FetchPlan {
     pub(super) kind: FetchKind,
-    pub(super) targets: Vec<Target>,
+    pub(super) targets: Vec<FetchTarget>,
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) max_wait_ms: i32,
@@ -73,19 +73,19 @@ pub(super) struct Plan {
     pub(super) leader_only: bool,
 }
 
-impl Plan {
+impl FetchPlan {
     pub(super) fn from_request(
         broker: &Broker,
         caller: &Caller,
         request: &FetchRequest<'_>,
-    ) -> Result<Plan, ErrorCode> {
+    ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
         let uses_topic_ids = version >= 13;
         let session = SessionRequest {
             session_id: request.session_id,
             epoch: request.session_epoch,
             partitions: requested_partitions(request, uses_topic_ids),
-            forgotten: forgotten_partitions(request, uses_topic_ids),
+            forgotten_partitions: forgotten_partitions(request, uses_topic_ids),
             uses_topic_ids,
         };
         let (kind, partitions) = broker.sessions.lock().start_fetch(broker.context.clock.monotonic(), session)?;
@@ -97,14 +97,14 @@ impl Plan {
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
-        let mut authorization = Authorization::new(broker, caller, follower.is_some());
-        Ok(Plan {
+        let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
+        Ok(FetchPlan {
             has_same_partitions: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
             is_replica: matches!(authorization.replica_result, Some(Ok(()))),
             kind,
             targets: partitions
                 .into_iter()
-                .map(|(key, requested)| target(broker, authorization.check(&key.0), key, requested))
+                .map(|(key, requested)| resolve_target(broker, authorization.check(&key.0), key, requested))
                 .collect(),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max,
@@ -115,7 +115,7 @@ impl Plan {
                 (None, _) => Isolation::ReadUncommitted,
             },
             follower,
-            is_consumer: replica == CONSUMER,
+            is_consumer: replica == CONSUMER_REPLICA_ID,
             client_location: Some(&*request.rack_id)
                 .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch)
                 .map(|rack| ClientLocation { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
@@ -125,9 +125,9 @@ impl Plan {
 
     /// Adds the partitions of a follower's session that have become active since the plan was created.
     pub(super) fn add_active_partitions(&mut self, broker: &Broker) {
-        let Some(session) = self.kind.session().filter(|_| self.is_replica) else { return };
+        let Some(session) = self.kind.session_id().filter(|_| self.is_replica) else { return };
         let woken = broker.sessions.lock().take_woken(session);
-        self.targets.extend(woken.into_iter().map(|(key, requested)| target(broker, Ok(()), key, requested)));
+        self.targets.extend(woken.into_iter().map(|(key, requested)| resolve_target(broker, Ok(()), key, requested)));
     }
 }
 
@@ -162,7 +162,7 @@ fn forgotten_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<Parti
 }
 
 /// Checks whether the caller may read each topic. A topic's partitions are adjacent, so each topic is checked once.
-struct Authorization<'a> {
+struct TopicReadAuthorizer<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
     /// The authorization result for all topics, if the request claims to come from a replica. An authorized replica may
@@ -171,7 +171,7 @@ struct Authorization<'a> {
     last_topic_result: Option<(SessionTopic, Result<(), ApiError>)>,
 }
 
-impl<'a> Authorization<'a> {
+impl<'a> TopicReadAuthorizer<'a> {
     fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
         let denied = |_| ApiError::new(ErrorCode::TopicAuthorizationFailed, "only brokers can fetch as replicas");
         let check = || caller.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
@@ -198,12 +198,17 @@ impl<'a> Authorization<'a> {
     }
 }
 
-fn target(broker: &Broker, allowed: Result<(), ApiError>, key: PartitionKey, requested: PartitionRequest) -> Target {
+fn resolve_target(
+    broker: &Broker,
+    allowed: Result<(), ApiError>,
+    key: PartitionKey,
+    requested: PartitionRequest,
+) -> FetchTarget {
     let partition = allowed.and_then(|()| match &key.0 {
         SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, key.1),
         SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, key.1),
     });
-    Target {
+    FetchTarget {
         key,
         partition,
         offset: Offset(requested.fetch_offset),
@@ -230,7 +235,7 @@ mod tests {
         image.apply(&record.into(), &mut MetadataChanges::default());
         let broker = image.broker(NodeId(0)).unwrap();
         let has = |(rack, listener): (&str, &str)| {
-            ClientLocation { rack: rack.into(), listener: listener.into() }.has(broker)
+            ClientLocation { rack: rack.into(), listener: listener.into() }.is_served_by(broker)
         };
         assert_eq!([("a", "INSIDE"), ("b", "INSIDE"), ("a", "OUTSIDE")].map(has), [true, false, false]);
     }

@@ -1,7 +1,7 @@
 //! Builds a Fetch response: the partitions that the session requires, with records as file ranges or, if they are
 //! small, as bytes.
 
-use super::plan::{Plan, Target};
+use super::plan::{FetchPlan, FetchTarget};
 use super::{FetchAttempt, followers};
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -14,7 +14,7 @@ use protocol::messages::fetch_response::{
 };
 use protocol::wire::Records;
 use remote_log_runtime as tiers;
-use replication::{Fetched, SessionTopic};
+use replication::{PartitionResponseSummary, SessionTopic};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,23 +28,24 @@ const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 pub(super) fn encode(
     broker: &Arc<Broker>,
     caller: &Caller,
-    plan: &Plan,
+    plan: &FetchPlan,
     attempt: FetchAttempt,
 ) -> Result<OutgoingResponse, ProtocolError> {
     let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     let included = {
-        let fetched: Vec<_> = results.iter().map(|(target, outcome)| (target.key.clone(), fetched(outcome))).collect();
+        let fetched: Vec<_> =
+            results.iter().map(|(target, outcome)| (target.key.clone(), summarize_outcome(outcome))).collect();
         broker.sessions.lock().record_response(plan.kind, &fetched)
     };
     if plan.is_replica {
         let caught_up = results.iter().filter_map(|(target, outcome)| {
             let read = outcome.as_ref().ok()?;
-            (read.high_watermark == target.offset && !fetched(outcome).must_respond)
+            (read.high_watermark == target.offset && !summarize_outcome(outcome).must_respond)
                 .then_some((*target, read.log_start))
         });
         followers::mark_idle(broker, plan, &caught_up.collect::<Vec<_>>());
     }
-    let mut response = FetchResponse { session_id: plan.kind.session().unwrap_or(0), ..FetchResponse::default() };
+    let mut response = FetchResponse { session_id: plan.kind.session_id().unwrap_or(0), ..FetchResponse::default() };
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
     let mut bytes = 0;
     for ((target, outcome), is_included) in results.drain(..).zip(included) {
@@ -67,7 +68,7 @@ pub(super) fn encode(
                 data
             }
         };
-        push(&mut response, target, data);
+        push_partition_data(&mut response, target, data);
     }
     // Only for consumers, as in Kafka. Followers already know the brokers' endpoints.
     if plan.follower.is_none() {
@@ -92,9 +93,9 @@ fn node_endpoints(broker: &Broker, caller: &Caller, leaders: &BTreeSet<i32>) -> 
         .collect()
 }
 
-fn fetched(outcome: &Result<ReadOutcome, ApiError>) -> Fetched {
+fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionResponseSummary {
     match outcome {
-        Ok(read) => Fetched {
+        Ok(read) => PartitionResponseSummary {
             high_watermark: read.high_watermark.0,
             log_start: read.log_start.0,
             must_respond: read.slice.is_some()
@@ -106,12 +107,12 @@ fn fetched(outcome: &Result<ReadOutcome, ApiError>) -> Fetched {
             // the next record arrives.
             failed: read.diverging.is_some(),
         },
-        Err(_) => Fetched { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
+        Err(_) => PartitionResponseSummary { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
     }
 }
 
 /// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
-fn push(response: &mut FetchResponse<'static>, target: &Target, data: PartitionData<'static>) {
+fn push_partition_data(response: &mut FetchResponse<'static>, target: &FetchTarget, data: PartitionData<'static>) {
     let same = |topic: &FetchableTopicResponse<'static>| match &target.key.0 {
         SessionTopic::Id(id) => topic.topic_id == *id,
         SessionTopic::Name(name) => *topic.topic == **name,
@@ -130,7 +131,7 @@ fn push(response: &mut FetchResponse<'static>, target: &Target, data: PartitionD
 
 fn partition_data(
     caller: &Caller,
-    target: &Target,
+    target: &FetchTarget,
     read: ReadOutcome,
     files: &mut Vec<FileRange>,
 ) -> Result<PartitionData<'static>, ProtocolError> {
@@ -186,7 +187,7 @@ fn partition_data(
 }
 
 /// Returns the response for a partition that could not be read.
-fn partition_error(broker: &Broker, caller: &Caller, target: &Target, error: &ApiError) -> PartitionData<'static> {
+fn partition_error(broker: &Broker, caller: &Caller, target: &FetchTarget, error: &ApiError) -> PartitionData<'static> {
     let code = match error.code {
         // Clients before version 6 do not know KAFKA_STORAGE_ERROR; this error makes them refresh their metadata.
         ErrorCode::KafkaStorageError if caller.version() <= 5 => ErrorCode::NotLeaderOrFollower,
@@ -211,7 +212,7 @@ fn partition_error(broker: &Broker, caller: &Caller, target: &Target, error: &Ap
     // include it.
     if caller.version() >= CURRENT_LEADER_MIN_VERSION
         && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-        && let Some((leader, epoch)) = leader(broker, target)
+        && let Some((leader, epoch)) = leader_and_epoch(broker, target)
     {
         data.current_leader =
             LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
@@ -220,9 +221,9 @@ fn partition_error(broker: &Broker, caller: &Caller, target: &Target, error: &Ap
 }
 
 /// Returns the leader of a partition, which this node may not host.
-fn leader(broker: &Broker, target: &Target) -> Option<(NodeId, LeaderEpoch)> {
+fn leader_and_epoch(broker: &Broker, target: &FetchTarget) -> Option<(NodeId, LeaderEpoch)> {
     match (&target.partition, &target.key.0) {
-        (Ok(partition), _) => Some(partition.leader()),
+        (Ok(partition), _) => Some(partition.leader_and_epoch()),
         (Err(_), SessionTopic::Id(id)) => broker.context.partition_leader(*id, "", target.key.1),
         (Err(_), SessionTopic::Name(name)) => broker.context.partition_leader(Uuid::ZERO, name, target.key.1),
     }

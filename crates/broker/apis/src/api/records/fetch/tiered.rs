@@ -4,7 +4,7 @@
 //! the consumer gets no remote records, and its next fetch finds them in the cache.
 
 use super::FetchAttempt;
-use super::plan::Plan;
+use super::plan::FetchPlan;
 use crate::Broker;
 use network::TimerPool;
 use remote_log_runtime as tiers;
@@ -20,7 +20,7 @@ type PendingRemoteFetch = Result<JoinHandle<Result<TieredRecords, ApiError>>, Ap
 pub(super) async fn fetch_remote(
     broker: &Broker,
     timers: &TimerPool,
-    plan: &Plan,
+    plan: &FetchPlan,
     mut attempt: FetchAttempt,
     deadline: Monotonic,
 ) -> FetchAttempt {
@@ -87,7 +87,7 @@ pub(super) async fn fetch_remote(
 
 fn start_remote_fetch(
     broker: &Broker,
-    plan: &Plan,
+    plan: &FetchPlan,
     at: usize,
     bytes_max: usize,
     min_one_batch: bool,

@@ -18,7 +18,7 @@ use types::ErrorCode;
 const RECORD_ERRORS_MAX: usize = 100;
 
 /// Sets or clears each target's schema error, based on the schemas that this node currently knows.
-pub(super) fn check(
+pub(super) fn validate_schemas(
     broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
@@ -30,7 +30,7 @@ pub(super) fn check(
     for (data, resolved) in batches(request).zip(targets) {
         // Only schemas are checked here. Any other problem with a batch is reported by the append.
         let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
-        let (partition, parts) = (&target.partition, target.partition.requires_schemas());
+        let (partition, parts) = (&target.partition, target.partition.requires_key_and_value_schemas());
         let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
         let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
             Some(schemas) => validate_records(
@@ -58,7 +58,7 @@ pub(super) async fn refresh_and_recheck(
     let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
     let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };
     match schemas.refresh().await {
-        Ok(()) => check(broker, caller, request, targets),
+        Ok(()) => validate_schemas(broker, caller, request, targets),
         Err(error) => {
             for rejection in targets.iter_mut().flatten().filter_map(|target| target.schema_error.as_mut()) {
                 **rejection = retriable_rejection(format!("failed to look up the topic's schemas: {error}"));

@@ -4,7 +4,7 @@
 //! `read_committed` consumers would wait forever.
 
 use super::{ProduceTargetResult, batches};
-use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, join};
+use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -23,7 +23,7 @@ const ABORTABLE_MIN_VERSION: i16 = 11;
 
 /// Checks that the caller may use the request's transactional ID, if any batch is transactional.
 pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result<(), ApiError> {
-    if batches(request).all(|data| transactional(data).is_none()) {
+    if batches(request).all(|data| transactional_batch_header(data).is_none()) {
         return Ok(());
     }
     let Some(id) = &request.transactional_id else {
@@ -41,7 +41,7 @@ pub(super) fn find_new(
     targets: &mut [ProduceTargetResult],
 ) {
     for (data, resolved) in batches(request).zip(targets) {
-        let (Some(header), Ok(target)) = (transactional(data), &mut *resolved) else { continue };
+        let (Some(header), Ok(target)) = (transactional_batch_header(data), &mut *resolved) else { continue };
         if context.is_internal(&target.partition.tp.topic) {
             continue;
         }
@@ -77,7 +77,9 @@ pub(super) async fn verify(
         let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
         let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
         let mut codes =
-            join(coordinators, &TxnPartitionsToAdd { id, producer, partitions, should_add }).await.into_iter();
+            add_or_verify_partitions(coordinators, &TxnPartitionsToAdd { id, producer, partitions, should_add })
+                .await
+                .into_iter();
         for resolved in targets {
             match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {}
@@ -98,7 +100,7 @@ fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
 }
 
 /// Returns the batch's header if the batch is transactional.
-fn transactional(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
+fn transactional_batch_header(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
     let Records::Bytes(bytes) = &data.records else { return None };
     BatchHeader::parse(bytes).ok().filter(BatchHeader::is_transactional)
 }

@@ -1,14 +1,14 @@
 //! Reads the log for a share group member and acquires the records found.
 
 use super::tiered::RemoteRead;
-use super::{Plan, Target};
+use super::{ShareFetchPlan, ShareFetchTarget};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::HostedSharePartition;
 use partition::partition::{ReadOutcome, ReadRequest};
 use partition_log::{SegmentSlice, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
-use remote_storage::Records;
-use share_coordinator::partition::{AcquireRequest, Acquired, KeyedRecord, LogBatch};
+use remote_storage::RemoteRecords;
+use share_coordinator::partition::{AcquireRequest, AcquiredRange, KeyedRecord, LogBatch};
 use share_coordinator::sessions::TopicIdPartition;
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hasher};
@@ -24,42 +24,42 @@ const MAX_READS: usize = 16;
 
 /// A range of complete batches.
 #[derive(Clone)]
-pub(super) enum Source {
+pub(super) enum BatchSource {
     /// Batches in a local segment.
     Local(SegmentSlice),
     /// Batches in this range of the records fetched from tiered storage.
-    Remote { records: Records, start: usize, len: usize },
+    Remote { records: RemoteRecords, start: usize, len: usize },
 }
 
-impl Source {
+impl BatchSource {
     pub(super) fn len(&self) -> usize {
         match self {
-            Source::Local(slice) => slice.len,
-            Source::Remote { len, .. } => *len,
+            BatchSource::Local(slice) => slice.len,
+            BatchSource::Remote { len, .. } => *len,
         }
     }
 
     /// Reads into `buffer`, starting `at` bytes into the source. Returns the number of bytes read.
     pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
         match self {
-            Source::Local(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
+            BatchSource::Local(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
                 ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read the log segment: {error}"))
             }),
-            Source::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
+            BatchSource::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
         }
     }
 
     /// Returns a subrange of the source.
-    fn subrange(&self, at: usize, len: usize) -> Source {
+    fn subrange(&self, at: usize, len: usize) -> BatchSource {
         match self {
-            Source::Local(slice) => Source::Local(SegmentSlice {
+            BatchSource::Local(slice) => BatchSource::Local(SegmentSlice {
                 file: slice.file.clone(),
                 position: slice.position + at as u64,
                 len,
                 ..*slice
             }),
-            Source::Remote { records, start, .. } => {
-                Source::Remote { records: records.clone(), start: start + at, len }
+            BatchSource::Remote { records, start, .. } => {
+                BatchSource::Remote { records: records.clone(), start: start + at, len }
             }
         }
     }
@@ -67,8 +67,8 @@ impl Source {
 
 /// Acquired records and the batches that contain them.
 pub(super) struct AcquiredBatches {
-    pub(super) source: Source,
-    pub(super) acquired: Vec<Acquired>,
+    pub(super) source: BatchSource,
+    pub(super) acquired: Vec<AcquiredRange>,
 }
 
 /// The result of one pass over a member's partitions.
@@ -81,7 +81,7 @@ pub(super) struct AcquireAttempt {
 }
 
 impl AcquireAttempt {
-    pub(super) fn should_respond(&self, plan: &Plan) -> bool {
+    pub(super) fn should_respond(&self, plan: &ShareFetchPlan) -> bool {
         // An error for a deleted topic does not complete the fetch early. Otherwise the member would poll the deleted
         // topic in a tight loop.
         let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
@@ -93,7 +93,7 @@ impl AcquireAttempt {
 
 pub(super) struct RecordAcquirer<'a> {
     coordinators: &'a Arc<Coordinators>,
-    plan: &'a Plan,
+    plan: &'a ShareFetchPlan,
     /// Records that were fetched from tiered storage for this request.
     remote_reads: &'a [RemoteRead],
     needs_remote: Cell<Option<(TopicIdPartition, i64)>>,
@@ -107,7 +107,11 @@ struct LocatedBatch {
 }
 
 impl<'a> RecordAcquirer<'a> {
-    pub(super) fn new(coordinators: &'a Arc<Coordinators>, plan: &'a Plan, remote_reads: &'a [RemoteRead]) -> Self {
+    pub(super) fn new(
+        coordinators: &'a Arc<Coordinators>,
+        plan: &'a ShareFetchPlan,
+        remote_reads: &'a [RemoteRead],
+    ) -> Self {
         Self { coordinators, plan, remote_reads, needs_remote: Cell::new(None) }
     }
 
@@ -149,7 +153,7 @@ impl<'a> RecordAcquirer<'a> {
     /// Returns the number of bytes that could be acquired now.
     fn acquirable_bytes(&self) -> usize {
         let plan = self.plan;
-        let bytes_of = |target: &Target| {
+        let bytes_of = |target: &ShareFetchTarget| {
             let share_partition = target.share_partition.as_ref().ok()?;
             let (from, _) = self.acquirable_range(share_partition, &plan.acquire_request).ok()??;
             let read = self.read(share_partition, from, plan.bytes_min, false).ok()?;
@@ -196,7 +200,7 @@ impl<'a> RecordAcquirer<'a> {
 
     fn acquire_from(
         &self,
-        target: &Target,
+        target: &ShareFetchTarget,
         request: &AcquireRequest,
         left: usize,
         nothing_yet: bool,
@@ -217,7 +221,9 @@ impl<'a> RecordAcquirer<'a> {
                 }
                 Err(error) => return Err(error),
             };
-            let Some((source, aborted)) = self.source(target.topic_partition, from, read)? else { return Ok(None) };
+            let Some((source, aborted)) = self.load_batch_source(target.topic_partition, from, read)? else {
+                return Ok(None);
+            };
             let found = scan_batches(&source, to, &aborted)?;
             let log: Vec<LogBatch> = found.iter().map(|found| found.batch).collect();
             let Some(last) = log.last() else { return Ok(None) };
@@ -255,15 +261,15 @@ impl<'a> RecordAcquirer<'a> {
 
     /// Returns the batches read locally or fetched from tiered storage, with their aborted transactions. Returns `None`
     /// if there are none, or if they must be fetched first.
-    fn source(
+    fn load_batch_source(
         &self,
         tp: TopicIdPartition,
         from: i64,
         read: ReadOutcome,
-    ) -> Result<Option<(Source, Vec<TxnEntry>)>, ApiError> {
+    ) -> Result<Option<(BatchSource, Vec<TxnEntry>)>, ApiError> {
         if !read.is_tiered {
             let slice = read.slice.filter(|slice| slice.len > 0);
-            return Ok(slice.map(|slice| (Source::Local(slice), read.aborted.unwrap_or_default())));
+            return Ok(slice.map(|slice| (BatchSource::Local(slice), read.aborted.unwrap_or_default())));
         }
         let Some(remote) =
             self.remote_reads.iter().find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
@@ -273,13 +279,13 @@ impl<'a> RecordAcquirer<'a> {
         };
         let remote = remote.read.clone()?;
         let len = remote.records.len();
-        let source = Source::Remote { records: remote.records, start: 0, len };
+        let source = BatchSource::Remote { records: remote.records, start: 0, len };
         Ok(Some((source, remote.aborted.unwrap_or_default())).filter(|_| len > 0))
     }
 }
 
 /// Returns the complete batches up to the one that contains `to`.
-fn scan_batches(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<LocatedBatch>, ApiError> {
+fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<Vec<LocatedBatch>, ApiError> {
     let mut found: Vec<LocatedBatch> = Vec::new();
     let mut window = Vec::new();
     let (mut window_at, mut position) = (0, 0);
@@ -310,7 +316,7 @@ fn scan_batches(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<Lo
 }
 
 /// Returns the records of these batches with their key hashes, excluding aborted transactions.
-fn keyed_records(source: &Source, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
+fn keyed_records(source: &BatchSource, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
     let damaged = |error: &dyn std::fmt::Display| {
         ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
     };
@@ -336,7 +342,7 @@ fn keyed_records(source: &Source, found: &[LocatedBatch]) -> Result<Vec<KeyedRec
 }
 
 /// Returns the part of the source that contains the acquired records.
-fn trim_to_acquired(source: &Source, found: &[LocatedBatch], acquired: &[Acquired]) -> Source {
+fn trim_to_acquired(source: &BatchSource, found: &[LocatedBatch], acquired: &[AcquiredRange]) -> BatchSource {
     let is_acquired = |found: &&LocatedBatch| {
         let LogBatch { first, last, .. } = found.batch;
         acquired.iter().any(|range| range.first <= last && range.last >= first)

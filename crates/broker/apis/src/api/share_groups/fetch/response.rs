@@ -1,8 +1,8 @@
 //! Builds a ShareFetch response: records as file ranges or, if they are small, as bytes, and the results of the
 //! acknowledgements.
 
-use super::read::{AcquireAttempt, AcquiredBatches, Source};
-use super::{Plan, message};
+use super::read::{AcquireAttempt, AcquiredBatches, BatchSource};
+use super::{ShareFetchPlan, non_empty_message};
 use crate::api::share_groups::acknowledgements::AcknowledgeResults;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
@@ -25,7 +25,7 @@ const MAX_COPY_BYTES: usize = 8 * 1024;
 pub(super) fn encode(
     context: &NodeContext,
     caller: &Caller,
-    plan: &Plan,
+    plan: &ShareFetchPlan,
     attempt: AcquireAttempt,
     mut ack_results: AcknowledgeResults,
 ) -> Result<OutgoingResponse, ProtocolError> {
@@ -40,7 +40,7 @@ pub(super) fn encode(
         if !plan.opens_session && ack_result.is_none() && matches!(outcome, Ok(None)) {
             continue;
         }
-        let mut data = empty(target.topic_partition);
+        let mut data = empty_partition_data(target.topic_partition);
         match outcome {
             Ok(None) => {}
             Ok(Some(batches)) => {
@@ -53,13 +53,13 @@ pub(super) fn encode(
             }
             Err(error) => set_error(context, &mut data, target.topic_partition, &error, &mut leaders),
         }
-        acknowledge(&mut data, ack_result);
-        push(&mut response, target.topic_partition, data);
+        set_acknowledge_error(&mut data, ack_result);
+        push_partition_data(&mut response, target.topic_partition, data);
     }
     for (tp, ack_result) in ack_results {
-        let mut data = empty(tp);
-        acknowledge(&mut data, Some(ack_result));
-        push(&mut response, tp, data);
+        let mut data = empty_partition_data(tp);
+        set_acknowledge_error(&mut data, Some(ack_result));
+        push_partition_data(&mut response, tp, data);
     }
     let endpoints = context.broker_endpoints(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
         node_id: endpoint.node.0,
@@ -73,13 +73,17 @@ pub(super) fn encode(
     caller.encode(&response, files)
 }
 
-fn empty((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
+fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
     PartitionData { partition_index, records: Records::Bytes(Cow::Borrowed(&[])), ..PartitionData::default() }
 }
 
 /// Adds a partition's data to its topic's entry in the response. Fetched partitions are added grouped by topic, but a
 /// partition that only has acknowledgement results may belong to an earlier entry.
-fn push(response: &mut ShareFetchResponse<'static>, (topic_id, _): TopicIdPartition, data: PartitionData<'static>) {
+fn push_partition_data(
+    response: &mut ShareFetchResponse<'static>,
+    (topic_id, _): TopicIdPartition,
+    data: PartitionData<'static>,
+) {
     // Records sent directly from files must appear in the response in the same order as their file ranges, so they can
     // only be added to the last topic entry.
     let known = if matches!(data.records, Records::Spliced(_)) {
@@ -104,17 +108,17 @@ fn set_records(
 ) -> Result<(), ProtocolError> {
     let AcquiredBatches { source, acquired } = batches;
     data.records = match source {
-        Source::Local(slice) if slice.len > MAX_COPY_BYTES => {
+        BatchSource::Local(slice) if slice.len > MAX_COPY_BYTES => {
             let (position, len) = (slice.position, slice.len);
             let file = Arc::new(SegmentFile { file: slice.file, cached_from_position: slice.cached_from_position });
             files.push(FileRange { file, position, len });
             Records::Spliced(len)
         }
-        Source::Remote { records, start, len } => {
+        BatchSource::Remote { records, start, len } => {
             files.push(tiers::to_file_range(records, start, len));
             Records::Spliced(len)
         }
-        source @ Source::Local(_) => {
+        source @ BatchSource::Local(_) => {
             let mut bytes = vec![0; source.len()];
             let got = source.read_at(0, &mut bytes).map_err(|error| error.message.into_owned())?;
             bytes.truncate(got);
@@ -142,7 +146,7 @@ fn set_error(
     // errors but retries storage errors.
     let code = if error.code == ErrorCode::CoordinatorNotAvailable { ErrorCode::KafkaStorageError } else { error.code };
     data.error_code = code.code();
-    data.error_message = message(error);
+    data.error_message = non_empty_message(error);
     if matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
         && let Some((leader, epoch)) = context.partition_leader(tp.0, "", tp.1)
     {
@@ -152,9 +156,9 @@ fn set_error(
     }
 }
 
-fn acknowledge(data: &mut PartitionData<'static>, ack_result: Option<Result<(), ApiError>>) {
+fn set_acknowledge_error(data: &mut PartitionData<'static>, ack_result: Option<Result<(), ApiError>>) {
     if let Some(Err(error)) = ack_result {
         data.acknowledge_error_code = error.code.code();
-        data.acknowledge_error_message = message(&error);
+        data.acknowledge_error_message = non_empty_message(&error);
     }
 }

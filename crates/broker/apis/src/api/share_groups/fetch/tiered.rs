@@ -1,6 +1,6 @@
 //! Share group reads of records that exist only in tiered storage.
 
-use super::Plan;
+use super::ShareFetchPlan;
 use crate::Broker;
 use crate::request::caller::Caller;
 use remote_log_runtime as tiers;
@@ -23,7 +23,7 @@ pub(super) struct RemoteRead {
 pub(super) async fn fetch_remote(
     broker: &Broker,
     caller: &Caller,
-    plan: &Plan,
+    plan: &ShareFetchPlan,
     (topic_partition, fetch_offset): (TopicIdPartition, i64),
 ) -> RemoteRead {
     let read = match start_remote_fetch(broker, plan, topic_partition, fetch_offset) {
@@ -50,7 +50,7 @@ pub(super) async fn fetch_remote(
 
 fn start_remote_fetch(
     broker: &Broker,
-    plan: &Plan,
+    plan: &ShareFetchPlan,
     tp: TopicIdPartition,
     from: i64,
 ) -> Result<tokio::task::JoinHandle<Result<TieredRecords, ApiError>>, ApiError> {

@@ -13,16 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 const LATEST_TIMESTAMP: i64 = -1;
 /// A ListOffsets version that identifies topics by name.
-const VERSION: i16 = 9;
+const LIST_OFFSETS_VERSION: i16 = 9;
 
 type LatestOffsets = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
 /// Returns the latest offsets of the partitions that match `is_requested`. Like ListOffsets, first waits for records
 /// that were acknowledged with acks=1 to be committed.
-pub(super) async fn offsets(
+pub(super) async fn fetch_latest_offsets(
     manager: &ReplicaManager,
     timers: &TimerPool,
     topic_partitions: &PartitionsByTopicId,
@@ -48,7 +48,7 @@ pub(super) async fn offsets(
     commits.wait(manager, timers).await;
     for (tp, found) in local {
         let found = found.and_then(|replica| {
-            commits.check(&replica)?;
+            commits.check_committed(&replica)?;
             replica.latest_offset(LeaderEpoch(-1), Isolation::ReadUncommitted)
         });
         ends.insert(tp, found.map(|found| found.offset).map_err(|api_error| api_error.code));
@@ -84,15 +84,21 @@ async fn list_leader_offsets(
         ..ListOffsetsTopic::default()
     });
     let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..ListOffsetsRequest::default() };
-    let result = manager.context.peers.metrics_queries.send_request(&address, &request, VERSION, TIMEOUT, |response| {
-        for topic in response.topics {
-            let Some(id) = ids.get(&*topic.name) else { continue };
-            for one in topic.partitions {
-                let code = ErrorCode::from_code(one.error_code).unwrap_or(ErrorCode::UnknownServerError);
-                let end = if code == ErrorCode::None { Ok(one.offset) } else { Err(code) };
-                ends.insert((*id, one.partition_index), end);
+    let result = manager.context.peers.metrics_queries.send_request(
+        &address,
+        &request,
+        LIST_OFFSETS_VERSION,
+        LIST_OFFSETS_TIMEOUT,
+        |response| {
+            for topic in response.topics {
+                let Some(id) = ids.get(&*topic.name) else { continue };
+                for one in topic.partitions {
+                    let code = ErrorCode::from_code(one.error_code).unwrap_or(ErrorCode::UnknownServerError);
+                    let end = if code == ErrorCode::None { Ok(one.offset) } else { Err(code) };
+                    ends.insert((*id, one.partition_index), end);
+                }
             }
-        }
-    });
+        },
+    );
     result.await
 }

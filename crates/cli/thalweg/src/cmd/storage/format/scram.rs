@@ -16,7 +16,7 @@ pub(crate) struct NewUser {
 }
 
 impl NewUser {
-    pub(super) fn record(&self) -> (MetadataRecord<'static>, i16) {
+    pub(super) fn to_metadata_record(&self) -> (MetadataRecord<'static>, i16) {
         raft_runtime::scram_record(&self.name, self.hash, self.credential.clone())
     }
 }
@@ -31,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<NewUser, String> {
     let (mechanism, rest) = text.split_once('=').ok_or_else(invalid)?;
     let Ok(Mechanism::Scram(hash)) = Mechanism::parse(mechanism) else { return Err(invalid()) };
     let inner = rest.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or_else(invalid)?;
-    let value = |word: &str| values(inner).find(|(name, _)| *name == word).map(|(_, value)| value);
+    let value = |word: &str| split_key_values(inner).find(|(name, _)| *name == word).map(|(_, value)| value);
     let name = value("name=").filter(|name| !name.is_empty()).ok_or_else(invalid)?.to_owned();
     if ["*", "ANONYMOUS"].contains(&name.as_str()) {
         return Err(format!("{name} is a reserved name and cannot authenticate; choose another name"));
@@ -59,7 +59,7 @@ pub(super) fn parse(text: &str) -> Result<NewUser, String> {
 
 /// Splits `text` into keys and values. A comma ends a value only if a known key follows, because passwords may contain
 /// commas.
-fn values(text: &str) -> impl Iterator<Item = (&'static str, &str)> {
+fn split_key_values(text: &str) -> impl Iterator<Item = (&'static str, &str)> {
     let key_at = |at: usize| CREDENTIAL_KEYS.into_iter().find(|word| text[at..].starts_with(word));
     let commas = text.match_indices(',').map(|(at, _)| at + 1);
     let mut starts: Vec<usize> = std::iter::once(0).chain(commas).filter(|at| key_at(*at).is_some()).collect();

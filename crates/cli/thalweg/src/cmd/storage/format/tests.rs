@@ -4,7 +4,7 @@ use raft::SnapshotReader;
 use test_util::TempDir;
 
 /// Writes a node configuration with the log directories `a` and `b` into `dir`.
-fn properties(dir: &Path, extra: &str) -> PathBuf {
+fn write_node_config(dir: &Path, extra: &str) -> PathBuf {
     let path = dir.join("server.properties");
     let dirs = format!("{0}/a,{0}/b", dir.display());
     let text = format!(
@@ -16,11 +16,11 @@ fn properties(dir: &Path, extra: &str) -> PathBuf {
 }
 
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers=127.0.0.1:9093";
-const CLUSTER: &str = "Mhj_yJaBSUiAD0QCaAw6Gg";
+const CLUSTER_ID: &str = "Mhj_yJaBSUiAD0QCaAw6Gg";
 
 fn args(config: PathBuf) -> FormatArgs {
     FormatArgs {
-        cluster_id: CLUSTER.to_owned(),
+        cluster_id: CLUSTER_ID.to_owned(),
         config,
         set: Vec::new(),
         ignore_formatted: false,
@@ -44,14 +44,14 @@ fn error_message(result: Result<(), Failure>) -> String {
 #[test]
 fn standalone_format_writes_kafka_compatible_files() {
     let scratch = TempDir::new("format-standalone");
-    run(&args(properties(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
+    run(&args(write_node_config(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
     let meta = |dir: &str| {
         MetaProperties::load(&RealDisk::new(), &scratch.join(dir))
             .expect("reads")
             .expect("the directory should be formatted")
     };
     let (a, b) = (meta("a"), meta("b"));
-    assert_eq!((a.cluster_id.as_str(), a.node_id), (CLUSTER, 7));
+    assert_eq!((a.cluster_id.as_str(), a.node_id), (CLUSTER_ID, 7));
     assert_ne!(a.directory_id, b.directory_id);
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
     let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");
@@ -68,7 +68,7 @@ fn standalone_format_writes_kafka_compatible_files() {
 fn set_option_overrides_a_value_from_the_config_file() {
     let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
-    run(&FormatArgs { set, ..args(properties(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
+    run(&FormatArgs { set, ..args(write_node_config(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
         .expect("reads")
         .expect("the directory should be formatted");
@@ -78,7 +78,7 @@ fn set_option_overrides_a_value_from_the_config_file() {
 #[test]
 fn formatting_again_fails_unless_ignore_formatted_is_given() {
     let scratch = TempDir::new("format-twice");
-    let config = properties(&scratch, BOOTSTRAP_SERVERS);
+    let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
     run(&args(config.clone())).expect("formats");
     assert!(error_message(run(&args(config.clone()))).contains("is already formatted"));
     run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) })
@@ -91,7 +91,7 @@ fn formatting_again_fails_unless_ignore_formatted_is_given() {
 #[test]
 fn conflicting_quorum_and_feature_options_are_rejected() {
     let scratch = TempDir::new("format-options");
-    let dynamic = properties(&scratch, BOOTSTRAP_SERVERS);
+    let dynamic = write_node_config(&scratch, BOOTSTRAP_SERVERS);
     let none = FormatArgs { standalone: false, ..args(dynamic.clone()) };
     assert!(error_message(run(&none)).contains("specify --standalone"));
     let features =
@@ -101,7 +101,7 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
     assert!(error_message(run(&features("group.verison", 0))).contains("group.verison=0 is not supported"));
     let both = FormatArgs { release_version: Some("4.0".to_owned()), ..features("metadata.version", 33) };
     assert!(error_message(run(&both)).contains("either"));
-    let fixed = properties(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
+    let fixed = write_node_config(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
     assert!(error_message(run(&args(fixed.clone()))).contains("cannot be used with controller.quorum.voters"));
     run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..args(fixed) }).expect("formats");
 }
@@ -110,7 +110,8 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
 #[test]
 fn server_auto_formats_only_directories_that_are_empty_apart_from_lost_and_found() {
     let scratch = TempDir::new("format-volume");
-    let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
+    let config =
+        load_config(&write_node_config(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("lost+found should be created");
     std::fs::create_dir_all(scratch.join("a/letters")).expect("the directory should be created");
     let result = format_empty(&config).map(drop);
@@ -124,7 +125,7 @@ fn server_auto_formats_only_directories_that_are_empty_apart_from_lost_and_found
 fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
     let scratch = TempDir::new("format-initial");
     let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
-    let config = properties(&scratch, BOOTSTRAP_SERVERS);
+    let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
     run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..args(config) })
         .expect("formats");
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");

@@ -9,10 +9,10 @@ use std::borrow::Cow;
 pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ShareGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
-        unknown_tags: question.tags(),
+        unknown_tags: question.request_tags(),
         ..ShareGroupDescribeRequest::default()
     };
-    let version = question.channel.negotiate::<ShareGroupDescribeRequest<'_>>(1..=i16::MAX)?;
+    let version = question.channel.negotiate_version::<ShareGroupDescribeRequest<'_>>(1..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {

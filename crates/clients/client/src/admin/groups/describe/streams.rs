@@ -8,19 +8,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Describes a streams group. Returns `None` if the group has another type.
-pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
+pub(super) async fn describe_streams_group(
+    question: &DescribeGroupQuery<'_>,
+) -> Result<Option<GroupDescription>, Error> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
-        unknown_tags: question.tags(),
+        unknown_tags: question.request_tags(),
         ..StreamsGroupDescribeRequest::default()
     };
-    let version = question.channel.negotiate::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
+    let version = question.channel.negotiate_version::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
         return Ok(None);
     }
-    let members = sorted_by_id(found.members.iter().map(|described| member(described, found.topology.as_ref())));
+    let members =
+        sorted_by_id(found.members.iter().map(|described| to_group_member(described, found.topology.as_ref())));
     Ok(Some(GroupDescription {
         assignor: found.assignor_name.map(Cow::into_owned).unwrap_or_default(),
         epoch: Some(found.group_epoch),
@@ -31,7 +34,7 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
 
 /// Converts a streams group member to a `GroupMember`, whose assignment is the partitions that the member's active
 /// tasks consume. Task N consumes partition N of every source topic of its subtopology.
-fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
+fn to_group_member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref()).into_iter().flatten();
@@ -55,7 +58,7 @@ fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
 
 #[cfg(test)]
 mod tests {
-    use super::member;
+    use super::to_group_member;
     use protocol::messages::streams_group_describe_response as m;
 
     #[test]
@@ -76,7 +79,7 @@ mod tests {
         };
         let task = m::TaskIds { subtopology_id: "1".into(), partitions: vec![0, 2], ..m::TaskIds::default() };
         let assignment = m::Assignment { active_tasks: vec![task], ..m::Assignment::default() };
-        let described = member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
+        let described = to_group_member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
         let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])]
             .map(|(topic, partitions)| (topic.to_owned(), partitions));
         assert_eq!(described.assignment, Some(reads.into()));

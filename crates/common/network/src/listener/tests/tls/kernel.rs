@@ -31,7 +31,7 @@ impl SendFile for SendCountingFile {
 #[tokio::test]
 async fn every_cipher_supports_frames_and_sendfile() {
     let dir = TempDir::new("ktls-frames");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     let content = test_content(3_000_000);
     for cipher in ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"] {
         for (version, family) in [("TLSv1.3", "TLS"), ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH")] {
@@ -44,13 +44,13 @@ async fn every_cipher_supports_frames_and_sendfile() {
             let service = Rc::new(ScriptedService::default());
             let file = Arc::new(SendCountingFile(os_file(&content), AtomicUsize::new(0)));
             with_listener(options, Rc::clone(&service), async |running: RunningListener| {
-                let alice = client(&dir, Some("alice.pem"));
+                let alice = tls_client(&dir, Some("alice.pem"));
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
                 // With TLS 1.3, this request reaches the socket before the listener has read the client's last
                 // handshake message.
                 stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
                 assert_eq!(
-                    read(&mut stream).await.expect("the echo should arrive")[1..],
+                    read_frame(&mut stream).await.expect("the echo should arrive")[1..],
                     content[..200_000],
                     "{suite}"
                 );
@@ -58,7 +58,7 @@ async fn every_cipher_supports_frames_and_sendfile() {
                 let expected = set_up_response(&service, &[10, 3, 0], &ranges, &content);
                 stream.write_all(&with_size_prefix(b"f")).await.expect("writes");
                 assert!(
-                    read(&mut stream).await.expect("files") == expected,
+                    read_frame(&mut stream).await.expect("files") == expected,
                     "{suite}: the file ranges in the response are wrong"
                 );
             })
@@ -76,19 +76,19 @@ async fn every_cipher_supports_frames_and_sendfile() {
 #[tokio::test]
 async fn close_notify_is_sent_after_pending_responses() {
     let dir = TempDir::new("ktls-goodbye");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     with_listener(
         tls_listener_options(&dir, &[KERNEL_TLS_ENABLED]),
         Rc::default(),
         async |running: RunningListener| {
             let mut stream =
-                client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
+                tls_client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
             stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
             // Send close_notify but keep the socket open, so that the listener can detect the close only from the TLS
             // alert.
             stream.get_mut().1.send_close_notify();
             stream.flush().await.expect("writes");
-            assert_eq!(read(&mut stream).await.expect("the echo should arrive"), b"e!");
+            assert_eq!(read_frame(&mut stream).await.expect("the echo should arrive"), b"e!");
             assert_eq!(stream.read(&mut [0]).await.expect("the listener should send close_notify"), 0);
         },
     )
@@ -98,18 +98,18 @@ async fn close_notify_is_sent_after_pending_responses() {
 #[tokio::test]
 async fn key_update_request_does_not_hang_client() {
     let dir = TempDir::new("ktls-new-keys");
-    TestCa::new().write(&dir);
+    TestCa::new().write_pem_files(&dir);
     with_listener(
         tls_listener_options(&dir, &[KERNEL_TLS_ENABLED]),
         Rc::default(),
         async |running: RunningListener| {
-            let client = client(&dir, None);
+            let client = tls_client(&dir, None);
             let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
             let TlsStream::Client(client_stream) = &mut stream else { panic!("expected a client stream") };
             client_stream.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 should support key updates");
             stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
             assert_eq!(
-                read(&mut stream).await.is_err(),
+                read_frame(&mut stream).await.is_err(),
                 kernel_has_tls(),
                 "a key update should close the connection only with kernel TLS"
             );

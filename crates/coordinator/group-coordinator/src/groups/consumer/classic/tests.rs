@@ -2,9 +2,9 @@
 
 use crate::groups::classic::{self, ClassicGroup};
 use crate::groups::consumer::test_support::image;
-use crate::groups::consumer::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
+use crate::groups::consumer::{ConsumerGroup, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, MigrationPolicy};
-use crate::testing::{Harness, TestHeartbeat, TestJoin, code, join_heartbeat, join_request, plain_heartbeat};
+use crate::testing::{Harness, TestHeartbeat, TestJoin, join_heartbeat, join_request, plain_heartbeat, to_error_code};
 use crate::{Group, Record, Settings};
 use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
@@ -35,7 +35,7 @@ fn subscription_bytes(owned: &[i32]) -> &'static [u8] {
     consumer_protocol::subscription_bytes(&value, 3).expect("the subscription should encode").leak()
 }
 
-fn assigned(partitions: &[i32]) -> Vec<u8> {
+fn encode_assignment(partitions: &[i32]) -> Vec<u8> {
     let value = ConsumerProtocolAssignment {
         assigned_partitions: vec![TopicPartition { topic: "t".into(), partitions: partitions.to_vec() }],
         ..Default::default()
@@ -43,7 +43,7 @@ fn assigned(partitions: &[i32]) -> Vec<u8> {
     consumer_protocol::assignment_bytes(&value, 3).expect("the subscription should encode")
 }
 
-fn partitions(bytes: &[u8]) -> Vec<i32> {
+fn decode_assigned_partitions(bytes: &[u8]) -> Vec<i32> {
     let topics = consumer_protocol::assigned_partitions(bytes).expect("the assignment should decode");
     topics.into_iter().flat_map(|(_, partitions)| partitions).collect()
 }
@@ -52,7 +52,7 @@ fn join_with_owned(member: &str, owned: &[i32]) -> TestJoin {
     TestJoin { protocols: vec![("range", subscription_bytes(owned))], ..join_request(member) }
 }
 
-fn classic(world: &Harness) -> &ClassicGroup {
+fn classic_group(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("expected a classic group, got {other:?}"),
@@ -70,7 +70,7 @@ fn consumer_group(world: &Harness) -> &ConsumerGroup {
 fn setup_classic_group(world: &mut Harness) -> (String, i32) {
     let (id, ticket) = world.join_new(&join_with_owned("", &[]));
     let generation = world.join_response(ticket).generation_id;
-    let synced = world.sync(&id, generation, &[(&id, &assigned(&[0, 1, 2, 3, 4, 5]))]);
+    let synced = world.sync(&id, generation, &[(&id, &encode_assignment(&[0, 1, 2, 3, 4, 5]))]);
     assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     (id, generation)
 }
@@ -90,7 +90,7 @@ fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
         "the member should revoke partitions before its epoch advances"
     );
     let synced = world.sync(&id, generation, &[]);
-    let retained = partitions(&world.sync_response(synced).1);
+    let retained = decode_assigned_partitions(&world.sync_response(synced).1);
     assert_eq!(retained.len(), 3);
     assert_eq!(
         world.heartbeat(&id, None, generation),
@@ -101,7 +101,7 @@ fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
     let epoch = world.join_response(again).generation_id;
     assert_eq!(epoch, generation + 1);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1), retained);
+    assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1), retained);
     let got = world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("the partitions should be released");
     assert_eq!(got.assignment.map(|got| got.topic_partitions[0].partitions.len()), Some(3));
     assert_eq!(consumer_group(world).state(), State::Stable);
@@ -153,7 +153,7 @@ fn upgrade_tells_waiting_members_to_rejoin() {
     let (_, second) = world.join_new(&join_with_owned("", &[]));
     assert!(world.is_pending(second), "the join should wait for the first member");
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
-    assert_eq!(code(world.join_response(second).error_code), ErrorCode::RebalanceInProgress);
+    assert_eq!(to_error_code(world.join_response(second).error_code), ErrorCode::RebalanceInProgress);
     assert_eq!(consumer_group(&world).members().len(), 3);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
 }
@@ -163,10 +163,10 @@ fn group_downgrades_when_last_consumer_member_leaves() {
     let mut world = new_harness();
     let (id, epoch) = setup_mixed_group(&mut world);
     let mark = world.log.len();
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
     assert!(matches!(world.log.last(), Some(Record::Classic(_, Some(_)))));
     assert!(world.log[mark..].iter().filter(|record| record.is_tombstone()).count() == 9);
-    assert_eq!(classic(&world).state(), classic::State::PreparingRebalance);
+    assert_eq!(classic_group(&world).state(), classic::State::PreparingRebalance);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress);
     assert_eq!(
         world.commit_offset(&id, epoch, 0, 5),
@@ -176,20 +176,24 @@ fn group_downgrades_when_last_consumer_member_leaves() {
     let again = world.join(&join_with_owned(&id, &[]));
     let again = world.join_response(again);
     assert_eq!((again.generation_id, again.members.len()), (epoch + 1, 1), "the member should be the leader again");
-    let synced = world.sync(&id, epoch + 1, &[(&id, &assigned(&[0, 1, 2, 3, 4, 5]))]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6);
+    let synced = world.sync(&id, epoch + 1, &[(&id, &encode_assignment(&[0, 1, 2, 3, 4, 5]))]);
+    assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1).len(), 6);
 }
 
 #[test]
 fn downgraded_group_survives_coordinator_failover() {
     let mut world = new_harness();
     let (id, epoch) = setup_mixed_group(&mut world);
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
     world.reload();
-    assert_eq!((classic(&world).state(), classic(&world).generation()), (classic::State::Stable, epoch));
+    assert_eq!((classic_group(&world).state(), classic_group(&world).generation()), (classic::State::Stable, epoch));
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3, "the member should keep its partitions");
+    assert_eq!(
+        decode_assigned_partitions(&world.sync_response(synced).1).len(),
+        3,
+        "the member should keep its partitions"
+    );
 }
 
 #[test]
@@ -200,7 +204,7 @@ fn group_downgrades_when_last_consumer_member_times_out() {
         world.advance_ms(9_000);
         world.heartbeat(&id, None, epoch);
     }
-    assert_eq!(classic(&world).members().keys().collect::<Vec<_>>(), [&id]);
+    assert_eq!(classic_group(&world).members().keys().collect::<Vec<_>>(), [&id]);
 }
 
 #[test]
@@ -224,13 +228,13 @@ fn migration_policy_controls_upgrade_and_downgrade() {
         let joined = world.join(&join_with_owned("", &[]));
         let joined = world.join_response(joined);
         if policy == MigrationPolicy::Disabled {
-            assert_eq!(code(joined.error_code), ErrorCode::InconsistentGroupProtocol);
+            assert_eq!(to_error_code(joined.error_code), ErrorCode::InconsistentGroupProtocol);
             continue;
         }
-        assert_eq!(code(joined.error_code), ErrorCode::MemberIdRequired);
+        assert_eq!(to_error_code(joined.error_code), ErrorCode::MemberIdRequired);
         let joined = world.join(&join_with_owned(&joined.member_id, &[]));
         assert_eq!(world.join_response(joined).error_code, 0, "a member of either protocol should be able to join");
-        world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
+        world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
         assert_eq!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))), down, "{policy:?}");
     }
 }
@@ -250,7 +254,7 @@ fn non_upgradable_group_is_left_unchanged() {
     let mut world = self::new_harness();
     let (id, ticket) = world.join_new(&join_with_owned("", &[]));
     let generation = world.join_response(ticket).generation_id;
-    let mut with_data = assigned(&[0]);
+    let mut with_data = encode_assignment(&[0]);
     let end = with_data.len() - 4;
     with_data[end..].copy_from_slice(&[0, 0, 0, 1]);
     with_data.push(7);
@@ -297,7 +301,7 @@ fn classic_member_with_oversized_metadata_is_rejected() {
     let mut world = self::new_harness();
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     let joined = world.join(&TestJoin { version: 3, ..wordy });
-    assert_eq!(code(world.join_response(joined).error_code), ErrorCode::UnknownServerError);
+    assert_eq!(to_error_code(world.join_response(joined).error_code), ErrorCode::UnknownServerError);
     assert!(world.log.iter().all(|record| record.encoded_len() < 1 << 20));
 }
 
@@ -323,12 +327,12 @@ fn classic_requests_with_wrong_generation_or_protocol_are_rejected() {
     assert_eq!(world.commit_offset(&id, epoch - 2, mine, 7), ErrorCode::IllegalGeneration);
     assert_eq!(world.shard.machine().offsets().get("g", "t", mine).map(|known| known.offset), Some(5));
     let other = world.join(&TestJoin { protocols: vec![("sticky", subscription_bytes(&[]))], ..join_request("x") });
-    assert_eq!(code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(to_error_code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
     let other = world.join(&TestJoin { protocol_type: "connect", ..join_with_owned("x", &[]) });
     let rejected = world.join_response(other);
-    assert_eq!((code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
+    assert_eq!((to_error_code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
     let other = world.join(&TestJoin { protocols: vec![("range", b"")], ..join_request("x") });
-    assert_eq!(code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(to_error_code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
 }
 
@@ -389,7 +393,7 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
     let joined = world.join(&join_with_owned(&id, &[]));
     let epoch = world.join_response(joined).generation_id;
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 0);
+    assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1).len(), 0);
     assert_eq!(consumer_group(&world).members()[&id].state, MemberState::UnreleasedPartitions);
     assert_eq!(
         world.heartbeat(&id, None, epoch),
@@ -413,7 +417,7 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
     let joined = world.join(&join_with_owned(&id, &[]));
     assert_eq!(world.join_response(joined).generation_id, epoch);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3);
+    assert_eq!(decode_assigned_partitions(&world.sync_response(synced).1).len(), 3);
 }
 
 #[test]
@@ -433,13 +437,13 @@ fn empty_consumer_group_keeps_offsets_when_it_becomes_a_classic_group() {
     let mut world = new_harness();
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE_EPOCH)).expect("the member should leave");
     let unknown_member = world.join(&join_with_owned("stranger", &[]));
-    assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
+    assert_eq!(to_error_code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     setup_classic_group(&mut world);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
     world.reload();
-    assert_eq!(classic(&world).members().len(), 1);
+    assert_eq!(classic_group(&world).members().len(), 1);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
 }
 
@@ -456,9 +460,13 @@ fn classic_member_replacing_static_member_downgrades_group_without_rebalance() {
     let back = world.join_response(back);
     let id = back.member_id.to_string();
     assert_eq!((back.error_code, back.generation_id), (0, 2));
-    assert_eq!(classic(&world).state(), classic::State::Stable);
+    assert_eq!(classic_group(&world).state(), classic::State::Stable);
     let synced = world.sync(&id, 2, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6, "the member should keep its partitions");
+    assert_eq!(
+        decode_assigned_partitions(&world.sync_response(synced).1).len(),
+        6,
+        "the member should keep its partitions"
+    );
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
     // A consumer-protocol member with the same instance ID now replaces the classic member, which upgrades the group
@@ -481,6 +489,6 @@ fn classic_member_replacing_static_member_triggers_rebalance_if_subscription_dif
     assert_eq!(world.join_response(joined).error_code, 0);
     let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
     assert_eq!(world.join_response(back).error_code, 0);
-    assert_eq!(classic(&world).state(), classic::State::PreparingRebalance);
-    assert_eq!(classic(&world).members().len(), 2);
+    assert_eq!(classic_group(&world).state(), classic::State::PreparingRebalance);
+    assert_eq!(classic_group(&world).members().len(), 2);
 }

@@ -4,7 +4,7 @@
 use super::Reconciliation;
 use crate::Record;
 use crate::assignor::TopicPartitions;
-use crate::groups::consumer::test_support::owned;
+use crate::groups::consumer::test_support::parse_owned_partitions;
 use crate::groups::consumer::{ConsumerGroup, Member, MemberState, OwnedPartitions, records};
 use crate::groups::step::ReplayableGroup;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
     owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
 }
 
-fn state(name: &str) -> MemberState {
+fn parse_member_state(name: &str) -> MemberState {
     match name {
         "STABLE" => MemberState::Stable,
         "UNREVOKED_PARTITIONS" => MemberState::UnrevokedPartitions,
@@ -25,14 +25,14 @@ fn state(name: &str) -> MemberState {
     }
 }
 
-fn member(words: &[&str]) -> Member {
+fn parse_member(words: &[&str]) -> Member {
     let [name, epoch, previous, assigned, revoking] = *words else { panic!("{words:?} is not a valid member") };
     Member {
-        state: state(name),
+        state: parse_member_state(name),
         epoch: epoch.parse().expect("the epoch should parse"),
         previous_epoch: previous.parse().expect("the epoch should parse"),
-        assigned: owned(assigned),
-        pending_revocation: owned(revoking),
+        assigned: parse_owned_partitions(assigned),
+        pending_revocation: parse_owned_partitions(revoking),
         ..Member::default()
     }
 }
@@ -45,7 +45,7 @@ fn reconciliation_steps_match_kafka() {
         let parts: Vec<Vec<&str>> = input.split(" | ").map(|part| part.split(' ').collect()).collect();
         let [before, request, owners] = &parts[..] else { panic!("{line}") };
         let [target_epoch, target, changed, subscribed, has] = request[..] else { panic!("{line}") };
-        let owners = owned(owners[0]);
+        let owners = parse_owned_partitions(owners[0]);
         let owners = owners
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|(partition, at)| ((*topic, *partition), *at)));
@@ -54,8 +54,8 @@ fn reconciliation_steps_match_kafka() {
             .split(',')
             .filter(|id| *id != "-")
             .map(|id| Uuid(id.parse().expect("the topic ID should parse")));
-        let (target, subscribed) = (without_epochs(&owned(target)), subscribed.collect());
-        let has = (has != "~").then(|| without_epochs(&owned(has)));
+        let (target, subscribed) = (without_epochs(&parse_owned_partitions(target)), subscribed.collect());
+        let has = (has != "~").then(|| without_epochs(&parse_owned_partitions(has)));
         let step = Reconciliation {
             group: &group,
             target_epoch: target_epoch.parse().expect("the epoch should parse"),
@@ -64,11 +64,11 @@ fn reconciliation_steps_match_kafka() {
             has_subscription_changed: changed == "true",
             owned: has.as_ref(),
         };
-        match (step.step(&member(before)), expected) {
+        match (step.step(&parse_member(before)), expected) {
             (Err(error), "fenced") => assert_eq!(error.code, ErrorCode::FencedMemberEpoch),
             (got, _) => {
                 let words: Vec<&str> = expected.split(' ').collect();
-                assert_eq!(got, Ok(member(&words)), "{line}");
+                assert_eq!(got, Ok(parse_member(&words)), "{line}");
             }
         }
         count += 1;
@@ -90,18 +90,18 @@ struct Client {
 struct Simulation {
     rng: SeededRng,
     group: ConsumerGroup,
-    replayed: ConsumerGroup,
+    replayed_group: ConsumerGroup,
     clients: BTreeMap<String, Client>,
 }
 
-const TOPICS: u128 = 3;
-const PARTITIONS: i32 = 4;
+const TOPIC_COUNT: u128 = 3;
+const PARTITIONS_PER_TOPIC: i32 = 4;
 
 impl Simulation {
     fn append(&mut self, record: &Record) {
         self.group.apply(record);
         let (key, value) = record.encode();
-        self.replayed.apply(&Record::decode(&key, value.as_deref()).expect("the encoded record should decode"));
+        self.replayed_group.apply(&Record::decode(&key, value.as_deref()).expect("the encoded record should decode"));
     }
 
     fn chance(&mut self, one_in: u64) -> bool {
@@ -113,8 +113,8 @@ impl Simulation {
         let ids: Vec<String> = self.clients.keys().cloned().collect();
         let mut targets: BTreeMap<String, TopicPartitions> =
             ids.iter().map(|id| (id.clone(), TopicPartitions::new())).collect();
-        for topic in 1..=TOPICS {
-            for partition in 0..PARTITIONS {
+        for topic in 1..=TOPIC_COUNT {
+            for partition in 0..PARTITIONS_PER_TOPIC {
                 let subscribers: Vec<&String> =
                     ids.iter().filter(|id| self.clients[*id].subscribed.contains(&Uuid(topic))).collect();
                 if subscribers.is_empty() {
@@ -126,18 +126,18 @@ impl Simulation {
             }
         }
         let epoch = self.group.epoch() + 1;
-        self.append(&records::epoch("g", epoch, 0));
+        self.append(&records::epoch_record("g", epoch, 0));
         for (id, target) in &targets {
-            self.append(&records::target("g", id, target));
+            self.append(&records::target_record("g", id, target));
         }
         self.append(&records::target_epoch("g", epoch, 0));
     }
 
     fn join(&mut self, id: &str) {
-        let all = (1..=TOPICS).map(Uuid);
+        let all = (1..=TOPIC_COUNT).map(Uuid);
         let subscribed: BTreeSet<Uuid> = all.filter(|_| self.rng.below(3) > 0).collect();
         self.clients.insert(id.to_owned(), Client { subscribed, ..Client::default() });
-        self.append(&records::member("g", id, &Member::default()));
+        self.append(&records::member_record("g", id, &Member::default()));
         self.assign();
     }
 
@@ -162,14 +162,14 @@ impl Simulation {
         let next = Reconciliation {
             group: &self.group,
             target_epoch: self.group.target_epoch(),
-            target: self.group.target(id).unwrap_or(&none),
+            target: self.group.target_assignment(id).unwrap_or(&none),
             subscribed: &client.subscribed,
             has_subscription_changed,
             owned: is_full.then_some(&client.has),
         };
         let next = next.step(&member).expect("the member's state should be known");
         if next != member {
-            self.append(&records::current("g", id, &next));
+            self.append(&records::current_assignment_record("g", id, &next));
         }
         if is_full {
             // Once a client has reported that it does not own a partition, it must not start consuming that partition
@@ -211,7 +211,7 @@ impl Simulation {
         }
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         let mut owners: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
         for (id, client) in &self.clients {
             for (topic, partitions) in &client.has {
@@ -233,13 +233,13 @@ impl Simulation {
             }
         }
         assert_eq!(owner_by_partition.len(), self.group.owners.len(), "the owner map has stale entries");
-        assert_eq!(self.group, self.replayed, "the replayed state differs from the live state");
+        assert_eq!(self.group, self.replayed_group, "the replayed state differs from the live state");
     }
 }
 
 fn run_simulation(seed: u64) {
-    let (group, replayed) = Default::default();
-    let mut play = Simulation { rng: SeededRng::new(seed), group, replayed, clients: BTreeMap::new() };
+    let (group, replayed_group) = Default::default();
+    let mut play = Simulation { rng: SeededRng::new(seed), group, replayed_group, clients: BTreeMap::new() };
     for at in 0..300 {
         let id = format!("m{}", play.rng.below(5));
         match (play.clients.contains_key(&id), play.rng.below(20)) {
@@ -262,7 +262,7 @@ fn run_simulation(seed: u64) {
             (true, 2..10) => play.apply_assignment(&id),
             (true, _) => play.heartbeat(&id, false),
         }
-        play.check();
+        play.check_invariants();
     }
     play.assign();
     for _ in 0..60 {
@@ -271,7 +271,7 @@ fn run_simulation(seed: u64) {
             play.heartbeat(&id, false);
             play.apply_assignment(&id);
             play.apply_assignment(&id);
-            play.check();
+            play.check_invariants();
         }
     }
     let epoch = play.group.target_epoch();
@@ -282,7 +282,7 @@ fn run_simulation(seed: u64) {
             play.group
         );
         assert_eq!(
-            play.group.target(id),
+            play.group.target_assignment(id),
             Some(&client.has),
             "seed {seed}: the partitions of {id} differ from its target"
         );

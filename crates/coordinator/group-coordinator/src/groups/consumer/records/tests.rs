@@ -1,17 +1,17 @@
 //! Tests against records written by Kafka (`testdata/ConsumerVectors.java`): state replayed from them is encoded back
 //! to the same bytes.
 
-use super::{current, epoch, member, regex, target, target_epoch};
+use super::{current_assignment_record, epoch_record, member_record, regex_record, target_epoch, target_record};
 use crate::Record;
 use crate::groups::consumer::ConsumerGroup;
-use crate::groups::consumer::test_support::owned;
+use crate::groups::consumer::test_support::parse_owned_partitions;
 use crate::groups::step::ReplayableGroup;
 use protocol::messages::consumer_group_current_member_assignment_value as value;
 use types::Uuid;
 
 const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     let pairs = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
     pairs.collect::<Result<_, _>>().expect("hex")
 }
@@ -20,17 +20,19 @@ fn bytes(hex: &str) -> Vec<u8> {
 fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
     let member_of = |id: &str| &group.members()[id];
     match record {
-        Record::ConsumerMember(key, Some(_)) => member("g", &key.member_id, member_of(&key.member_id)),
-        Record::ConsumerCurrent(key, Some(_)) => current("g", &key.member_id, member_of(&key.member_id)),
-        Record::ConsumerTargetMember(key, Some(_)) => target(
+        Record::ConsumerMember(key, Some(_)) => member_record("g", &key.member_id, member_of(&key.member_id)),
+        Record::ConsumerCurrent(key, Some(_)) => {
+            current_assignment_record("g", &key.member_id, member_of(&key.member_id))
+        }
+        Record::ConsumerTargetMember(key, Some(_)) => target_record(
             "g",
             &key.member_id,
-            group.target(&key.member_id).expect("the member should have a target assignment"),
+            group.target_assignment(&key.member_id).expect("the member should have a target assignment"),
         ),
-        Record::Consumer(_, Some(_)) => epoch("g", group.epoch(), group.metadata_hash),
+        Record::Consumer(_, Some(_)) => epoch_record("g", group.epoch(), group.metadata_hash),
         Record::ConsumerTarget(_, Some(_)) => target_epoch("g", group.target_epoch(), group.target_timestamp),
         Record::ConsumerRegex(key, Some(_)) => {
-            regex("g", &key.regular_expression, &group.resolved_regexes[&*key.regular_expression])
+            regex_record("g", &key.regular_expression, &group.resolved_regexes[&*key.regular_expression])
         }
         other => panic!("{other:?}"),
     }
@@ -42,7 +44,7 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     let (mut count, mut tombstones) = (0, Vec::new());
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
         let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
-        let (key, value) = (bytes(key), (value != "~").then(|| bytes(value)));
+        let (key, value) = (decode_hex(key), (value != "~").then(|| decode_hex(value)));
         let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
         assert_eq!(record.encode(), (key, value.clone()), "{record:?}");
         if value.is_some() {
@@ -69,7 +71,7 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     assert!(count > 700, "{count}");
 }
 
-fn listed(partitions: &[i32], epochs: Option<&[i32]>) -> value::TopicPartitions {
+fn record_topic_partitions(partitions: &[i32], epochs: Option<&[i32]>) -> value::TopicPartitions {
     value::TopicPartitions {
         topic_id: Uuid(1),
         partitions: partitions.to_vec(),
@@ -80,7 +82,9 @@ fn listed(partitions: &[i32], epochs: Option<&[i32]>) -> value::TopicPartitions 
 
 fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
     let mut group = ConsumerGroup::default();
-    let Record::ConsumerCurrent(key, _) = current("g", "m", &crate::groups::consumer::Member::default()) else {
+    let Record::ConsumerCurrent(key, _) =
+        current_assignment_record("g", "m", &crate::groups::consumer::Member::default())
+    else {
         panic!("expected a current assignment record")
     };
     let value = value::ConsumerGroupCurrentMemberAssignmentValue {
@@ -95,24 +99,24 @@ fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> Con
 #[test]
 fn missing_partition_epochs_default_to_member_epoch_or_zero() {
     let since = |epoch, listed| replay_assignment(epoch, listed).members()["m"].assigned.clone();
-    assert_eq!(since(7, listed(&[0, 1], Some(&[3, 4]))), owned("1:0@3,1@4"));
-    assert_eq!(since(7, listed(&[0, 1], None)), owned("1:0@7,1@7"));
+    assert_eq!(since(7, record_topic_partitions(&[0, 1], Some(&[3, 4]))), parse_owned_partitions("1:0@3,1@4"));
+    assert_eq!(since(7, record_topic_partitions(&[0, 1], None)), parse_owned_partitions("1:0@7,1@7"));
     assert_eq!(
-        since(7, listed(&[0, 1], Some(&[3]))),
-        owned("1:0@7,1@7"),
+        since(7, record_topic_partitions(&[0, 1], Some(&[3]))),
+        parse_owned_partitions("1:0@7,1@7"),
         "an epoch list of the wrong length should be ignored"
     );
     assert_eq!(
-        since(-2, listed(&[0], None)),
-        owned("1:0@0"),
+        since(-2, record_topic_partitions(&[0], None)),
+        parse_owned_partitions("1:0@0"),
         "a static member that left temporarily should get epoch 0"
     );
 }
 
 #[test]
 fn removing_previous_owner_does_not_release_partition_from_new_owner() {
-    let mut group = replay_assignment(5, listed(&[0], None));
-    let Record::ConsumerCurrent(mut key, value) = current("g", "m", &group.members()["m"]) else {
+    let mut group = replay_assignment(5, record_topic_partitions(&[0], None));
+    let Record::ConsumerCurrent(mut key, value) = current_assignment_record("g", "m", &group.members()["m"]) else {
         panic!("expected a current assignment record")
     };
     key.member_id = "new".into();

@@ -59,7 +59,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
                 if group_name(&mut rest, &mut names)? {
                     continue;
                 }
-                flags(&rest)?;
+                reject_unsupported_flags(&rest)?;
                 // The `?` after an opening parenthesis is not a repetition operator.
                 out.extend(rest.next_if_eq(&'?'));
             }
@@ -69,7 +69,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
                 out.extend(rest.next_if_eq(&'?'));
                 is_repeated = true;
             }
-            '{' => match counted(&rest)? {
+            '{' => match repeat_count_len(&rest)? {
                 Some(_) if was_repeated => return Err("invalid nested repetition operator"),
                 Some(length) => {
                     out.push('{');
@@ -220,7 +220,7 @@ fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<O
 }
 
 /// Returns the length of a repeat count such as `2,3}` after the brace, or `None` if the brace is a literal.
-fn counted(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
+fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
     let mut lookahead = rest.clone();
     let text: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
     let has_end = lookahead.next() == Some('}');
@@ -259,7 +259,7 @@ fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> R
 }
 
 /// Rejects flags that `regex` supports but RE2 does not.
-fn flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static str> {
+fn reject_unsupported_flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static str> {
     let mut lookahead = rest.clone();
     if lookahead.next() != Some('?') {
         return Ok(());

@@ -3,7 +3,8 @@
 use super::{RegexUpdate, compile, re2, resolve, resolve_all, schedule_refresh, update_regex};
 use crate::groups::consumer::test_support::{image, unescape};
 use crate::groups::consumer::{
-    Config, ConfigOverrides, ConsumerGroup, Member, ResolvedRegex, Sessions, StepContext, TopicHashes, records,
+    Config, ConfigOverrides, ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex, StepContext, TopicHashes,
+    records,
 };
 use crate::groups::step::ReplayableGroup;
 use crate::rebalance_history::RebalanceHistories;
@@ -95,24 +96,24 @@ fn translation_never_panics() {
 #[test]
 fn regex_matches_entire_names_of_existing_topics() {
     let image = image(&[("foo", 1), ("foo.bar", 1), ("xfoo", 1)]);
-    let now = Now { mono: Monotonic(1), wall: Timestamp(77) };
+    let now = Now { monotonic: Monotonic(1), wall: Timestamp(77) };
     let resolved = resolve("foo.*", &image, now).expect("the regex should be valid");
     let topics: BTreeSet<String> = ["foo", "foo.bar"].map(str::to_owned).into();
     assert_eq!((resolved.topics, resolved.timestamp), (topics, 77));
 }
 
 fn now_at(wall_ms: i64) -> Now {
-    Now { mono: Monotonic(1), wall: Timestamp(wall_ms) }
+    Now { monotonic: Monotonic(1), wall: Timestamp(wall_ms) }
 }
 
-fn subscribed(regex: &str) -> Member {
+fn member_with_regex(regex: &str) -> Member {
     Member { topic_regex: Some(regex.to_owned()), ..Member::default() }
 }
 
 /// Test fixture: a group with regex subscriptions, and its topics.
 struct RegexFixture {
     group: ConsumerGroup,
-    sessions: Sessions,
+    sessions: ConsumerRuntimeState,
     image: MetadataImage,
     last_new_topic_offset: i64,
     topic_hashes: TopicHashes,
@@ -126,14 +127,14 @@ struct HeartbeatOutcome {
     regex_update: RegexUpdate,
     records: Vec<Record>,
     /// The records written by regex resolution, if it was scheduled.
-    resolved: Option<Vec<Record>>,
+    resolution_records: Option<Vec<Record>>,
 }
 
 impl RegexFixture {
     fn new() -> Self {
         Self {
             group: ConsumerGroup::default(),
-            sessions: Sessions::default(),
+            sessions: ConsumerRuntimeState::default(),
             image: image(&[("foo", 1)]),
             last_new_topic_offset: 0,
             topic_hashes: TopicHashes::default(),
@@ -146,7 +147,7 @@ impl RegexFixture {
     fn with_context<T>(
         &mut self,
         wall_ms: i64,
-        act: impl FnOnce(&mut ConsumerGroup, &mut Sessions, &mut StepContext<'_>) -> T,
+        act: impl FnOnce(&mut ConsumerGroup, &mut ConsumerRuntimeState, &mut StepContext<'_>) -> T,
     ) -> (T, Vec<Record>) {
         let mut effects = Effects::default();
         let mut step = StepContext {
@@ -169,16 +170,16 @@ impl RegexFixture {
 
     /// Sends a heartbeat from `id` with `regex`, then runs the resolution if one was scheduled.
     fn heartbeat_with_regex(&mut self, id: &str, regex: &str, wall_ms: i64) -> HeartbeatOutcome {
-        let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), subscribed(regex));
-        self.group.apply(&records::member("g", id, &new));
+        let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), member_with_regex(regex));
+        self.group.apply(&records::member_record("g", id, &new));
         let (regex_update, records) = self.with_context(wall_ms, |group, sessions, step| {
             let regex_update = update_regex(group, step, old.regex(), new.regex());
             schedule_refresh(group, sessions, step, regex_update == RegexUpdate::Unresolved);
             regex_update
         });
-        let resolved = std::mem::take(&mut self.sessions.needs_regex_resolution)
+        let resolution_records = std::mem::take(&mut self.sessions.needs_regex_resolution)
             .then(|| self.with_context(wall_ms, resolve_all).1);
-        HeartbeatOutcome { regex_update, records, resolved }
+        HeartbeatOutcome { regex_update, records, resolution_records }
     }
 
     fn add_topic(&mut self, name: &str) {
@@ -199,11 +200,15 @@ fn resolved_regex_is_stored_only_while_a_member_subscribes_to_it() {
     let mut play = RegexFixture::new();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 0);
     assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::Unresolved, 0));
-    let resolved = outcome.resolved.expect("the regex should be resolved immediately");
+    let resolved = outcome.resolution_records.expect("the regex should be resolved immediately");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(..), Record::Consumer(..)]), "{resolved:?}");
     assert_eq!(play.topics("foo.*"), ["foo"]);
     let outcome = play.heartbeat_with_regex("m2", "foo.*", 1);
-    assert!(outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty() && outcome.resolved.is_none());
+    assert!(
+        outcome.regex_update == RegexUpdate::Resolved
+            && outcome.records.is_empty()
+            && outcome.resolution_records.is_none()
+    );
     let outcome = play.heartbeat_with_regex("m1", "", 2);
     assert!(
         outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty(),
@@ -211,7 +216,7 @@ fn resolved_regex_is_stored_only_while_a_member_subscribes_to_it() {
     );
     let outcome = play.heartbeat_with_regex("m2", "bar.*", 3);
     assert!(matches!(&outcome.records[..], [Record::ConsumerRegex(_, None)]), "{:?}", outcome.records);
-    let resolved = outcome.resolved.expect("the new regex should be resolved");
+    let resolved = outcome.resolution_records.expect("the new regex should be resolved");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(_, Some(_)), Record::Consumer(..)]), "{resolved:?}");
     assert_eq!(play.group.resolved_regexes.keys().collect::<Vec<_>>(), ["bar.*"]);
 }
@@ -222,30 +227,31 @@ fn regex_is_resolved_again_after_topic_creation_at_most_every_ten_seconds() {
     play.heartbeat_with_regex("m1", "foo.*", 0);
     play.add_topic("foo.bar");
     assert!(
-        play.heartbeat_with_regex("m1", "foo.*", 10_000).resolved.is_none(),
+        play.heartbeat_with_regex("m1", "foo.*", 10_000).resolution_records.is_none(),
         "the refresh interval should not have passed yet"
     );
     let epoch = play.group.epoch();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 10_001);
     assert!(
-        outcome.regex_update == RegexUpdate::Unchanged && outcome.resolved.is_some_and(|records| records.len() == 2)
+        outcome.regex_update == RegexUpdate::Unchanged
+            && outcome.resolution_records.is_some_and(|records| records.len() == 2)
     );
     assert_eq!((play.topics("foo.*"), play.group.epoch()), (vec!["foo", "foo.bar"], epoch + 1));
     play.add_topic("other");
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 30_000);
     assert!(
-        outcome.resolved.is_some_and(|records| records.len() == 1),
+        outcome.resolution_records.is_some_and(|records| records.len() == 1),
         "the resolution should be recorded even if nothing changed"
     );
     for wall_ms in [40_001, 60_000, 500_000] {
         assert!(
-            play.heartbeat_with_regex("m1", "foo.*", wall_ms).resolved.is_none(),
+            play.heartbeat_with_regex("m1", "foo.*", wall_ms).resolution_records.is_none(),
             "no resolution should be needed at {wall_ms}"
         );
     }
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 630_001);
     assert!(
-        outcome.resolved.is_some_and(|records| records.len() == 1),
+        outcome.resolution_records.is_some_and(|records| records.len() == 1),
         "the regex should be resolved again after the refresh interval"
     );
     assert_eq!(play.group.epoch(), epoch + 1);
@@ -256,19 +262,19 @@ fn regex_added_within_minimum_refresh_interval_is_resolved_later() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     let outcome = play.heartbeat_with_regex("m2", "f.*", 5_000);
-    assert!(outcome.regex_update == RegexUpdate::Unresolved && outcome.resolved.is_none());
+    assert!(outcome.regex_update == RegexUpdate::Unresolved && outcome.resolution_records.is_none());
     assert!(
         play.heartbeat_with_regex("m3", "f.*", 5_001).regex_update == RegexUpdate::ResolutionPending,
         "the regex should not be resolved yet"
     );
-    assert!(play.heartbeat_with_regex("m1", "foo.*", 10_001).resolved.is_some());
+    assert!(play.heartbeat_with_regex("m1", "foo.*", 10_001).resolution_records.is_some());
     assert_eq!(play.topics("f.*"), ["foo"]);
 }
 
 #[test]
 fn uncompilable_regex_from_kafka_log_does_not_block_resolution_of_other_regexes() {
     let mut play = RegexFixture::new();
-    play.group.apply(&records::member("g", "m1", &subscribed("((((a{1,100}){1,100}){1,100}){1,100})")));
+    play.group.apply(&records::member_record("g", "m1", &member_with_regex("((((a{1,100}){1,100}){1,100}){1,100})")));
     play.heartbeat_with_regex("m2", "foo.*", 0);
     assert_eq!(play.topics("foo.*"), ["foo"]);
     assert_eq!(play.topics("((((a{1,100}){1,100}){1,100}){1,100})"), [""; 0]);
@@ -277,10 +283,10 @@ fn uncompilable_regex_from_kafka_log_does_not_block_resolution_of_other_regexes(
 #[test]
 fn regex_resolved_by_kafka_is_kept_until_refresh() {
     let mut play = RegexFixture::new();
-    play.group.apply(&records::member("g", "m1", &subscribed("f.*")));
+    play.group.apply(&records::member_record("g", "m1", &member_with_regex("f.*")));
     let resolved = ResolvedRegex { topics: ["foo", "gone"].map(str::to_owned).into(), version: 5, timestamp: 100 };
-    play.group.apply(&records::regex("g", "f.*", &resolved));
+    play.group.apply(&records::regex_record("g", "f.*", &resolved));
     let outcome = play.heartbeat_with_regex("m1", "f.*", 20_000);
-    assert!(outcome.regex_update == RegexUpdate::Unchanged && outcome.resolved.is_none());
+    assert!(outcome.regex_update == RegexUpdate::Unchanged && outcome.resolution_records.is_none());
     assert!(play.group.is_subscribed_to("gone"));
 }

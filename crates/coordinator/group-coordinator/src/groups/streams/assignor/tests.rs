@@ -43,7 +43,12 @@ fn random_index(rng: &mut SeededRng, below: usize) -> usize {
 }
 
 /// Asserts the invariants of every assignment.
-fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, targets: &BTreeMap<String, Tasks>) {
+fn assert_assignment_invariants(
+    members: &[Member],
+    subtopologies: &[Subtopology],
+    standbys: usize,
+    targets: &BTreeMap<String, Tasks>,
+) {
     let expected: BTreeSet<Task> = subtopologies
         .iter()
         .flat_map(|subtopology| (0..subtopology.tasks).map(|partition| (Arc::clone(&subtopology.id), partition)))
@@ -88,7 +93,7 @@ fn assignment_is_balanced_and_sticky() {
             .collect();
         let standbys = random_index(rng, 3);
         let targets = run_assignor(&members, &subtopologies, standbys);
-        check(&members, &subtopologies, standbys, &targets);
+        assert_assignment_invariants(&members, &subtopologies, standbys, &targets);
         for member in &mut members {
             member.previous_target = targets[&member.id].clone();
         }
@@ -100,7 +105,7 @@ fn assignment_is_balanced_and_sticky() {
         // A new member joins. The existing members must lose only the tasks that move to the new member.
         members.push(member(100, 9));
         let targets = run_assignor(&members, &subtopologies, standbys);
-        check(&members, &subtopologies, standbys, &targets);
+        assert_assignment_invariants(&members, &subtopologies, standbys, &targets);
         let (moved, total) = (
             targets["m100"].active.len(),
             subtopologies.iter().map(|subtopology| subtopology.tasks as usize).sum::<usize>(),

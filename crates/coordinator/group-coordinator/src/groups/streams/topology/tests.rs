@@ -4,7 +4,7 @@ use super::super::test_support::topic;
 use super::*;
 use crate::groups::consumer::test_support::image;
 
-fn info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
+fn topic_info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
     let base = topic(name, partitions);
     TopicInfo { name: base.name, partitions: base.partitions, replication_factor: 0, ..TopicInfo::default() }
 }
@@ -37,10 +37,10 @@ fn copartition_group(
 #[test]
 fn repartition_topic_gets_partition_count_of_largest_upstream_topic() {
     let mut counts = subtopology("2", &[], &[]);
-    counts.repartition_source_topics = vec![info("second", 0)];
-    counts.state_changelog_topics = vec![info("log", 0)];
+    counts.repartition_source_topics = vec![topic_info("second", 0)];
+    counts.state_changelog_topics = vec![topic_info("log", 0)];
     let mut middle = subtopology("1", &["b"], &["second"]);
-    middle.repartition_source_topics = vec![info("first", 0)];
+    middle.repartition_source_topics = vec![topic_info("first", 0)];
     let topology = topology_of(vec![counts, middle, subtopology("0", &["a"], &["first"])]);
     let configured = configure(&topology, &image(&[("a", 6), ("b", 2)])).unwrap();
     let sized = [("first", 6), ("log", 6), ("second", 6)].map(|(name, count)| (name.to_owned(), count));
@@ -56,7 +56,7 @@ fn repartition_topic_gets_partition_count_of_largest_upstream_topic() {
 #[test]
 fn repartition_topic_in_cycle_gets_partition_count_of_input_outside_cycle() {
     let mut looped = subtopology("0", &["a"], &["again"]);
-    looped.repartition_source_topics = vec![info("again", 0)];
+    looped.repartition_source_topics = vec![topic_info("again", 0)];
     let configured = configure(&topology_of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();
     assert_eq!(configured.internal["again"], 3);
     looped.source_topics.clear();
@@ -78,7 +78,7 @@ fn joined_topics_must_be_copartitioned() {
     assert_eq!(problem(topology_of(vec![joins]), &[("a", 2), ("b", 2)]), None);
     // A repartition topic takes the partition count of the topic it is joined with, not of its upstream topic.
     let mut joins = subtopology("1", &["b"], &[]);
-    joins.repartition_source_topics = vec![info("a-again", 0)];
+    joins.repartition_source_topics = vec![topic_info("a-again", 0)];
     joins.copartition_groups = vec![copartition_group(&[0], &[0])];
     let topology = topology_of(vec![subtopology("0", &["a"], &["a-again"]), joins]);
     assert_eq!(configure(&topology, &image(&[("a", 7), ("b", 3)])).unwrap().internal["a-again"], 3);
@@ -87,7 +87,7 @@ fn joined_topics_must_be_copartitioned() {
 #[test]
 fn internal_topic_with_wrong_partition_count_is_reported() {
     let mut counts = subtopology("0", &["a"], &[]);
-    counts.state_changelog_topics = vec![info("log", 0)];
+    counts.state_changelog_topics = vec![topic_info("log", 0)];
     let configured = configure(&topology_of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
     let reason = "Existing topic log has different number of partitions: expected 3, found 2".to_owned();
     assert_eq!(
@@ -107,7 +107,7 @@ fn at_most_three_missing_source_topics_are_listed() {
 #[test]
 fn topology_with_too_many_tasks_is_rejected() {
     let mut wide = subtopology("0", &["a"], &["wide"]);
-    wide.repartition_source_topics = vec![info("wide", i32::MAX)];
+    wide.repartition_source_topics = vec![topic_info("wide", i32::MAX)];
     let error = configure(&topology_of(vec![wide]), &image(&[("a", 1)])).unwrap_err();
     assert_eq!(error.code, ErrorCode::StreamsInvalidTopology);
 }

@@ -1,6 +1,6 @@
 //! Invariants that are checked after every simulation step.
 
-use super::{Entry, Quorum, Simulation};
+use super::{LogBatch, Quorum, Simulation};
 use crate::message::{Response, VoterChangeOutcome};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
@@ -11,7 +11,7 @@ pub(super) struct ObservedHistory {
     /// The leader of each epoch.
     leaders: BTreeMap<i32, i32>,
     /// All batches that were below the high watermark of any node.
-    committed: Vec<Entry>,
+    committed: Vec<LogBatch>,
     /// The high watermark of each node since its last start.
     high_watermarks: BTreeMap<i32, Offset>,
     /// The number of snapshots fetched from a leader.
@@ -35,14 +35,14 @@ impl ObservedHistory {
         self.voter_change_outcomes.push(*outcome);
     }
 
-    pub(super) fn end(&self) -> Offset {
+    pub(super) fn committed_end_offset(&self) -> Offset {
         self.committed.last().map_or(Offset(0), |entry| entry.end)
     }
 }
 
 impl Simulation {
     /// Checks a new high watermark of a node.
-    pub(super) fn committed(&mut self, id: i32, offset: Offset) {
+    pub(super) fn check_high_watermark(&mut self, id: i32, offset: Offset) {
         let seed = self.seed;
         let before = self.history.high_watermarks.insert(id, offset).unwrap_or(Offset(0));
         assert!(offset >= before, "seed {seed}: node {id}: the high watermark went back from {before} to {offset}");
@@ -68,7 +68,7 @@ impl Simulation {
         let has_offset = |voter: &&NodeId| {
             let node = &self.nodes[&voter.0];
             let key = (**voter, voters.voters[*voter].directory_id);
-            let has_now = voters.has(**voter, node.directory)
+            let has_now = voters.contains_replica(**voter, node.directory)
                 && node.log[..node.synced_batches].last().is_some_and(|entry| entry.end >= offset);
             has_now || self.history.lost_disk_end_offsets.get(&key).is_some_and(|end| *end >= offset)
         };
@@ -80,7 +80,7 @@ impl Simulation {
         );
     }
 
-    pub(super) fn check(&mut self) {
+    pub(super) fn check_invariants(&mut self) {
         let seed = self.seed;
         for (id, node) in &mut self.nodes {
             let Some(quorum) = &node.quorum else { continue };
@@ -116,11 +116,12 @@ impl Simulation {
                 assert!(
                     all == Some(&self.history.committed[..]),
                     "seed {seed}: leader completeness: node {id} is missing committed records below {}",
-                    self.history.end()
+                    self.history.committed_end_offset()
                 );
             }
             for (other_id, other) in self.nodes.range(id + 1..) {
-                let same = |(mine, theirs): (&Entry, &Entry)| mine.epoch == theirs.epoch && mine.base == theirs.base;
+                let same =
+                    |(mine, theirs): (&LogBatch, &LogBatch)| mine.epoch == theirs.epoch && mine.base == theirs.base;
                 let pairs = node.log.iter().zip(&other.log);
                 let Some(last) = pairs.clone().rposition(same) else { continue };
                 assert!(

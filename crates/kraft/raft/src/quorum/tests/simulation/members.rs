@@ -1,6 +1,6 @@
 //! Simulates voter changes and disk replacements.
 
-use super::{Entry, Event, MILLISECOND, Simulation};
+use super::{Event, LogBatch, NANOS_PER_MILLI, Simulation};
 use crate::message::{Request, VoterChange};
 use crate::quorum::{Quorum, RaftInput, RequestId};
 use crate::{ElectionState, VoterHistory, VoterSet};
@@ -9,7 +9,7 @@ use record::control::{ControlType, Voter, VoterEndpoint};
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// The pseudo node ID of the operator that requests voter changes.
-pub(super) const OPERATOR: i32 = 0;
+pub(super) const OPERATOR_NODE_ID: i32 = 0;
 
 pub(super) fn voter(id: i32, directory_id: Uuid) -> Voter {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9_000 + id as u16 };
@@ -18,7 +18,7 @@ pub(super) fn voter(id: i32, directory_id: Uuid) -> Voter {
 }
 
 /// Returns the pseudo node ID of a bootstrap server.
-pub(super) fn server(id: i32) -> NodeId {
+pub(super) fn bootstrap_server_id(id: i32) -> NodeId {
     NodeId(-1 - id)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn dynamic_voters(count: i32) -> VoterSet {
     VoterSet { kraft_version: 1, voters: voters.collect() }
 }
 
-fn apply_voter_records(voters: &mut VoterHistory, entry: &Entry) {
+fn apply_voter_records(voters: &mut VoterHistory, entry: &LogBatch) {
     let (batch, _) = BatchView::parse(&entry.bytes).unwrap();
     let mut scratch = Vec::new();
     for record in batch.records(&mut scratch, 1 << 20).unwrap().map(Result::unwrap) {
@@ -77,14 +77,14 @@ impl Simulation {
         let change = match known {
             // Skip a removal that would leave no majority of voters with intact disks. The leader might accept it,
             // because it takes a while to notice that a voter has lost its disk.
-            Some(_) if !self.survives_disk_loss(&others, OPERATOR) => return,
+            Some(_) if !self.survives_disk_loss(&others, OPERATOR_NODE_ID) => return,
             Some(directory_id) => VoterChange::Remove { node: NodeId(node), directory_id },
             None => VoterChange::Add { voter: voter(node, directory), ack_when_committed: true },
         };
         self.sequence += 1;
-        self.request_routes.insert(self.sequence, (OPERATOR, leader));
+        self.request_routes.insert(self.sequence, (OPERATOR_NODE_ID, leader));
         let (from, id) = (NodeId::NONE, RequestId(self.sequence));
-        self.step(leader, RaftInput::Request { from, id, request: Request::ChangeVoters(change) });
+        self.step_node(leader, RaftInput::Request { from, id, request: Request::ChangeVoters(change) });
     }
 
     /// Returns whether a majority of `voters` would still have their original disks if node `lost` also lost its disk.
@@ -98,18 +98,18 @@ impl Simulation {
     /// this checks every node's voter set. Returns false while a voter change is in flight, because the change could
     /// alter that majority.
     fn can_lose_disk(&self, id: i32) -> bool {
-        let is_visible = self.now > self.last_voter_change_at + 2 * self.fault_probabilities.max_delay_ns;
+        let is_visible = self.now_ns > self.last_voter_change_at + 2 * self.fault_probabilities.max_delay_ns;
         is_visible
             && self.nodes.keys().all(|node| {
                 let voters = self.stored_voters(*node);
-                self.survives_disk_loss(voters.voters_at(self.history.end()), id)
+                self.survives_disk_loss(voters.voters_at(self.history.committed_end_offset()), id)
                     && self.survives_disk_loss(voters.latest(), id)
             })
     }
 
     /// Restarts the node with an empty disk, formatted with `--no-initial-controllers`.
     pub(super) fn replace_disk(&mut self, id: i32) {
-        self.crash(id);
+        self.crash_node(id);
         let end = self.nodes[&id].log.last().map_or(Offset(0), |entry| entry.end);
         let directory = Uuid(u128::from(self.rng.next_u64()));
         let node = self.nodes.get_mut(&id).unwrap();
@@ -117,7 +117,7 @@ impl Simulation {
         (node.log, node.snapshots, node.synced_batches, node.trimmed_batches) = Default::default();
         (node.state, node.epoch) = (ElectionState::unattached(vec![]), LeaderEpoch(0));
         (node.directory, node.initial_voters) = (directory, VoterSet::default());
-        let down = self.rng.below(3_000) * MILLISECOND;
+        let down = self.rng.below(3_000) * NANOS_PER_MILLI;
         self.schedule(down, Event::Restart { node: id });
     }
 }

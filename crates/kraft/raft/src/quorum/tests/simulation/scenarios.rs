@@ -32,10 +32,10 @@ fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
     simulation.fault_probabilities = FaultProbabilities { duplication: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
     for _ in 0..400 {
         if simulation.random_chance(100) {
-            simulation.crash(3);
-            simulation.start(3);
+            simulation.crash_node(3);
+            simulation.start_node(3);
         }
-        simulation.advance();
+        simulation.run_next_event();
     }
 }
 
@@ -51,7 +51,7 @@ fn run_crashing_leaders(seed: u64, bug: Option<InjectedBug>) {
 fn isolate_and_crash(simulation: &mut Simulation, id: i32) {
     simulation.network_partition.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
     simulation.run_for(100);
-    simulation.crash(id);
+    simulation.crash_node(id);
 }
 
 /// Runs the scenario in Figure 8 of the Raft paper:
@@ -64,17 +64,17 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     simulation.fault_probabilities = FaultProbabilities { batches_max: 1, ..NO_FAULTS };
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
-    simulation.append(first);
+    simulation.append_if_leader(first);
     let length = simulation.nodes[&first].log.len();
     isolate_and_crash(&mut simulation, first);
     while simulation.leader().is_none() {
-        simulation.advance();
+        simulation.run_next_event();
     }
     let second = simulation.leader().unwrap();
     let third = 6 - first - second;
     isolate_and_crash(&mut simulation, second);
     simulation.network_partition.clear();
-    simulation.start(first);
+    simulation.start_node(first);
     // Run until the old batch is committed (the bug), or the third node has it along with a later batch.
     loop {
         let counted = simulation.nodes[&first].quorum.as_ref().unwrap().high_watermark();
@@ -82,11 +82,11 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
         if counted >= old || simulation.nodes[&third].log.len() > length {
             break;
         }
-        simulation.advance();
+        simulation.run_next_event();
     }
-    simulation.crash(first);
+    simulation.crash_node(first);
     simulation.queue.clear();
-    simulation.start(second);
+    simulation.start_node(second);
     simulation.run_for(10_000);
     simulation.heal_and_verify();
 }
@@ -239,9 +239,9 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
     simulation.network_partition.extend((1..=5).flat_map(|other| [(first, other), (other, first)]));
     simulation.request_voter_change(first, 5);
     simulation.run_for(100);
-    simulation.crash(first);
+    simulation.crash_node(first);
     while simulation.leader().is_none() {
-        simulation.advance();
+        simulation.run_next_event();
     }
     let second = simulation.leader().unwrap();
     let others: Vec<i32> = (1..=4).filter(|id| ![first, second].contains(id)).collect();
@@ -255,10 +255,10 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
         }
         simulation.run_for(10);
     }
-    simulation.crash(second);
-    simulation.crash(others[0]);
+    simulation.crash_node(second);
+    simulation.crash_node(others[0]);
     simulation.network_partition.clear();
-    simulation.start(first);
+    simulation.start_node(first);
     simulation.run_for(10_000);
     simulation.heal_and_verify();
 }
@@ -290,8 +290,8 @@ fn run_removed_leader_restart(seed: u64) -> bool {
     simulation.network_partition.extend([(1, 2), (2, 1)]);
     simulation.request_voter_change(2, 2);
     simulation.run_for(100);
-    simulation.crash(2);
-    simulation.start(2);
+    simulation.crash_node(2);
+    simulation.start_node(2);
     assert!(
         simulation.stored_voters(2).latest().voters.keys().eq([&NodeId(1)]),
         "seed {seed}: the removal record should be in the log"
@@ -354,7 +354,7 @@ fn unresponsive_leader_is_replaced_soon_after_fetch_timeout() {
         // In half of the runs, one follower lacks the last record.
         let behind = others().nth((seed % 4) as usize).filter(|_| seed % 4 < 2);
         simulation.network_partition.extend(behind.map(|behind| (unresponsive, behind)));
-        simulation.append(unresponsive);
+        simulation.append_if_leader(unresponsive);
         simulation.run_for(20);
         simulation.network_partition.extend(others().flat_map(|other| [(unresponsive, other), (other, unresponsive)]));
         simulation.run_for(2_300);
