@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Hit: consumers that assign their partitions themselves and begin at the group's committed offset. A broker that has lost its way to the
-# controller goes on answering as coordinator after it was replaced, with the offset that it had, and records are processed a second time.
-# Do: take a broker that is cut off out of the clients' reach.
+# Affects: consumers that assign partitions manually and start at the group's committed offset. A broker that is
+# partitioned from the controller keeps responding as coordinator after it was replaced. It returns its stale offset, so
+# records are processed twice.
+# Workaround: make the partitioned broker unreachable for clients.
 set -euo pipefail
 dir=$(mktemp -d)
 nodes=()
@@ -9,7 +10,7 @@ trap '[ ${#nodes[@]} = 0 ] || { kill -9 "${nodes[@]}"; wait || true; } 2> /dev/n
 cd "$dir"
 
 echo "deposed-coordinator: Apache Kafka 4.4.0 with kafka-clients 4.4.0"
-echo "Expected: once offset 9 is committed, a new consumer is told 9, or gets an error."
+echo "Expected: once offset 9 is committed, a new consumer gets 9 or an error."
 
 cat > pom.xml <<'XML'
 <project>

@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Hit: who copies or forwards records with segmentio/kafka-go. An empty value is read as none, so it is written as a tombstone:
-# in a compacted topic the copy deletes keys that the original keeps. An empty key becomes no key at all.
-# Do: copy with a client that tells nil from empty (franz-go, sarama), or have no empty values in topics that kafka-go passes on.
+# Affects: applications that copy or forward records with segmentio/kafka-go. An empty value is read as null, so it is
+# written as a tombstone: in a compacted topic, the copy deletes keys that the original retains. An empty key becomes a
+# null key.
+# Workaround: copy with a client that distinguishes nil from empty (franz-go, sarama), or avoid empty values in topics
+# that kafka-go forwards.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "empty-becomes-tombstone: github.com/segmentio/kafka-go v0.4.51 (control: franz-go v1.22.4)"
-echo "Expected: the copy of a topic holds the records of the topic."
+echo "Expected: the copy of a topic contains the same records as the original."
 
 cat > main.go <<'GO'
 package main

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Hit: Java consumers that use assign(), when their only topic is deleted. poll() returns nothing and throws nothing, while the consumer
-# sends hundreds of fetches a second: the broker answers each at once, and the client does not back off. With a second topic it stays calm.
-# Do: close a consumer when partitionsFor() no longer knows its topic.
+# Affects: Java consumers that use assign(), when their only topic is deleted. poll() returns nothing and throws
+# nothing, while the consumer sends hundreds of fetches per second: the broker responds immediately, and the client does
+# not back off. This does not happen if a second topic is assigned.
+# Workaround: close the consumer when partitionsFor() no longer finds its topic.
 set -euo pipefail
 dir=$(mktemp -d)
 kafka=
@@ -9,7 +10,7 @@ trap '[ -z "$kafka" ] || { kill "$kafka"; wait "$kafka" || true; }; rm -rf "$dir
 cd "$dir"
 
 echo "fetches-without-pause: kafka-clients 4.4.0 with Apache Kafka 4.4.0 (auto.create.topics.enable=false)"
-echo "Expected: about two fetches a second, as fetch.max.wait.ms=500 says, or ten by retry.backoff.ms=100."
+echo "Expected: about two fetches per second (fetch.max.wait.ms=500), or ten (retry.backoff.ms=100)."
 
 cat > pom.xml <<'XML'
 <project>

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who reads metrics in Node with parse-prometheus-text-format, for checks, dashboards or tests. Of a histogram or summary with labels only
-# the last label set is left, without its labels, its sum and its count: here the times of one API stand for those of all.
-# Do: take only counters and gauges from it, and ask Prometheus itself for the rest.
+# Affects: Node checks, dashboards or tests that read metrics with parse-prometheus-text-format. For a labeled histogram
+# or summary, only the last label set remains, without its labels, sum and count. Here, the latencies of one API appear
+# to be those of all APIs.
+# Workaround: use the package only for counters and gauges, and query Prometheus for other metrics.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "histograms-merged: parse-prometheus-text-format 1.1.1"
-echo "Expected: two histograms, one for Fetch and one for Produce, as there are two gauges."
+echo "Expected: two histograms, one for Fetch and one for Produce, just as there are two gauges."
 
 cat > parse.cjs <<'JS'
 const parse = require('parse-prometheus-text-format')

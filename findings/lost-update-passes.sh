@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who tests with moto that two writers of one S3 object notice each other, as those of table manifests and leases do. S3 refuses a write
-# with If-Match when the object has changed since. Moto does so for PutObject, but not when the object is uploaded in parts, and not for
-# CopyObject's If-None-Match: the test is green, and the other writer's object is gone.
-# Do: test such writers against a store that knows these conditions, or let them write with PutObject.
+# Affects: tests that use moto to check that two writers of one S3 object, such as a table manifest or a lease, detect
+# conflicts. S3 rejects a write with If-Match if the object has changed. Moto does so for PutObject, but not for
+# multipart uploads, and not for CopyObject's If-None-Match: the test passes, and the other writer's object is lost.
+# Workaround: test such writers against a store that supports these conditions, or write with PutObject.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "lost-update-passes: moto 5.2.7, boto3 1.45.6"
-echo "Expected: all four are refused with PreconditionFailed, and the object stays as the other writer left it."
+echo "Expected: all four writes fail with PreconditionFailed, and the other writer's object is unchanged."
 
 cat > write.py <<'PY'
 import boto3

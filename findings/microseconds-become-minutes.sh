@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who turns texts into timestamps in Kafka Connect with the transform TimestampConverter, where the texts have microseconds, as
-# Python's isoformat() and PostgreSQL write them. The fraction is counted as milliseconds: times move by up to 16 minutes 40 seconds.
-# Do: have the texts cut to three digits before the transform, or parse them in the sink.
+# Affects: Kafka Connect users whose TimestampConverter transform parses strings with microseconds, as written by
+# Python's isoformat() and PostgreSQL. The fraction is read as milliseconds, so timestamps shift by up to 16 minutes 40
+# seconds.
+# Workaround: truncate the fraction to three digits before the transform, or parse the strings in the sink.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "microseconds-become-minutes: org.apache.kafka:connect-transforms 4.4.0"
-echo "Expected: the same moment, to the millisecond, or an error."
+echo "Expected: the same instant, to the millisecond, or an error."
 
 cat > pom.xml <<'XML'
 <project>
@@ -52,5 +53,6 @@ cat > recorded <<'TEXT'
 2026-03-01T10:00:00.123456 -> 2026-03-01T10:02:03.456Z
 2026-03-01T10:00:00.999999 -> 2026-03-01T10:16:39.999Z
 TEXT
-diff recorded seen || { echo "microseconds-become-minutes: CHANGED, see the lines above (<: recorded, >: now)"; exit 1; }
+diff recorded seen ||
+  { echo "microseconds-become-minutes: CHANGED, see the lines above (<: recorded, >: now)"; exit 1; }
 echo "microseconds-become-minutes: as recorded"

@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Hit: who reads plain text or bytes with FastStream: codes, ids, measurements that other programs produce. Whatever happens to be JSON is
-# parsed first, so the handler of a str never sees "4200" or "12E4", only an error in the log; the offset is committed and the record is gone.
-# Do: give the subscriber a decoder of its own (decoder=...), or have producers set the header content-type: text/plain.
+# Affects: FastStream applications that consume plain text or bytes, such as codes, IDs or measurements from other
+# applications. Anything that is valid JSON is parsed first, so a str handler never receives "4200" or "12E4". An error
+# is logged, the offset is committed and the record is lost.
+# Workaround: give the subscriber a custom decoder (decoder=...), or have producers set the header content-type:
+# text/plain.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "numbers-are-no-text: faststream 0.7.8, aiokafka 0.14.0 (broker: the mock in confluent-kafka 2.16.2)"
-echo "Expected: a handler of texts gets the five texts of the topic, as they are."
+echo "Expected: a string handler receives the topic's five strings unchanged."
 
 cat > read.py <<'PY'
 import asyncio

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Hit: who sets message.timestamp.type=LogAppendTime because producers' clocks can't be trusted, and reads with segmentio/kafka-go or
-# @platformatic/kafka. Both still give the producer's time, so windows, delays and "since" filters rest on the clocks that were to be avoided.
-# Do: read with a client that honours the type (kafkajs, sarama, franz-go, Kafka's own).
+# Affects: users who set message.timestamp.type=LogAppendTime because producers' clocks can't be trusted, and consume
+# with segmentio/kafka-go or @platformatic/kafka. Both still return the producer's timestamp, so windows, delays and
+# "since" filters depend on the untrusted clocks.
+# Workaround: consume with a client that supports the timestamp type (kafkajs, sarama, franz-go, Kafka's own).
 set -euo pipefail
 dir=$(mktemp -d)
 kafka=
@@ -9,7 +10,7 @@ trap '[ -z "$kafka" ] || { kill "$kafka"; wait "$kafka" || true; }; rm -rf "$dir
 cd "$dir"
 
 echo "producers-clock: github.com/segmentio/kafka-go v0.4.51, @platformatic/kafka 1.35.0 (control: kafkajs 2.2.4; broker: Apache Kafka 4.4.0)"
-echo "Expected: a record that says 2001 has the broker's time in a topic with LogAppendTime."
+echo "Expected: in a topic with LogAppendTime, a record produced with a 2001 timestamp has the broker's timestamp."
 
 cat > pom.xml <<'XML'
 <project>

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who reads a topic written in transactions with segmentio/kafka-go or @platformatic/kafka and asks for committed records only.
-# A payment that was rolled back is handled like any other; kafka-go adds Kafka's own end-of-transaction markers as records of six zero bytes.
-# The same was seen against Apache Kafka 4.4.0.
-# Do: read such topics with a client that leaves out what was aborted (franz-go, sarama, kafkajs, Kafka's own).
+# Affects: read_committed consumers that read a transactional topic with segmentio/kafka-go or @platformatic/kafka. An
+# aborted payment is processed like any other. kafka-go also returns transaction markers, as records of six zero bytes.
+# The same behavior was observed with Apache Kafka 4.4.0.
+# Workaround: consume such topics with a client that skips aborted records (franz-go, sarama, kafkajs, Kafka's own).
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "read-committed-shows-aborted: github.com/segmentio/kafka-go v0.4.51, @platformatic/kafka 1.35.0 (control: franz-go v1.22.4)"
-echo "Expected: with read_committed, three transactions of which the second is aborted give two records."
+echo "Expected: with read_committed, three transactions, the second of them aborted, yield two records."
 
 cat > consume.mjs <<'JS'
 import { Consumer, stringDeserializers } from '@platformatic/kafka'
@@ -113,5 +113,6 @@ kafka-go: "third, committed"
 @platformatic/kafka: "second, ABORTED"
 @platformatic/kafka: "third, committed"
 TEXT
-diff recorded seen || { echo "read-committed-shows-aborted: CHANGED, see the lines above (<: recorded, >: now)"; exit 1; }
+diff recorded seen ||
+  { echo "read-committed-shows-aborted: CHANGED, see the lines above (<: recorded, >: now)"; exit 1; }
 echo "read-committed-shows-aborted: as recorded"

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who writes events as Avro's JSON with dataclasses-avroschema. Where a field may hold one of several dataclasses, reading takes the first
-# whose fields are there, though the text names the other: a refund comes back as a payment, and its reason is gone. No error.
-# Do: use the binary form, or models of pydantic (AvroBaseModel); both read what was written.
+# Affects: applications that write events as Avro JSON with dataclasses-avroschema. If a field can hold one of several
+# dataclasses, decoding picks the first one whose fields are present, even if the JSON names another. A refund is
+# decoded as a payment and loses its reason, without an error.
+# Workaround: use the binary encoding or pydantic models (AvroBaseModel). Both decode what was written.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "refund-becomes-payment: dataclasses-avroschema 0.71.1"
-echo "Expected: the refund that was written, in both forms."
+echo "Expected: the refund that was written, in both encodings."
 
 cat > events.py <<'PY'
 from dataclasses import dataclass

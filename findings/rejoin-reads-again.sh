@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Hit: members of a group that use kafka-python and call poll() with a short timeout. A rebalance that ends between two calls is thrown
-# away, and the member joins once more. If it then gets a partition back, it goes on at its own old position instead of the committed one.
-# It reads what another member has processed and committed meanwhile.
-# Do: after on_partitions_assigned, seek to committed().
+# Affects: group members that use kafka-python and call poll() with a short timeout. A rebalance that completes between
+# two calls is discarded, and the member rejoins. If it then regains a partition, it resumes at its own old position
+# instead of the committed offset. It rereads records that another member has since processed and committed.
+# Workaround: after on_partitions_assigned, seek to committed().
 set -euo pipefail
 dir=$(mktemp -d)
 kafka=
@@ -10,7 +10,7 @@ trap '[ -z "$kafka" ] || { kill "$kafka"; wait "$kafka" || true; }; rm -rf "$dir
 cd "$dir"
 
 echo "rejoin-reads-again: kafka-python 3.0.12 with Apache Kafka 4.4.0"
-echo "Expected: a member that gets a partition back begins at the group's committed offset, whatever its poll timeout."
+echo "Expected: a member that regains a partition starts at the committed offset, whatever its poll timeout."
 
 cat > pom.xml <<'XML'
 <project>

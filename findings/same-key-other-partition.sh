@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who has producers in Node with @platformatic/kafka beside any others (Java, kafkajs, franz-go) on one topic. With 1, 2, 4, 8, 16 ..
-# partitions all agree; with 6 or 12 about half of all keys go to another partition. Their order is lost, and joins by key miss them.
-# Do: give the producer the package's compatibilityPartitioner.
+# Affects: topics written both by Node producers that use @platformatic/kafka and by other clients (Java, kafkajs,
+# franz-go). With 1, 2, 4, 8, 16, ... partitions, all clients agree. With 6 or 12, about half of all keys go to a
+# different partition. Their ordering is lost, and joins by key miss them.
+# Workaround: configure the producer with the package's compatibilityPartitioner.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "same-key-other-partition: @platformatic/kafka 1.35.0, kafkajs 2.2.4"
-echo "Expected: both hash keys as Kafka's Java client does (murmur2), so a key has one partition."
+echo "Expected: both hash keys as Kafka's Java client does (murmur2), so each key maps to one partition."
 
 cat > compare.mjs <<'JS'
 import kafkajs from 'kafkajs'

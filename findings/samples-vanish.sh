@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Hit: who reads metrics in Rust with the crate prometheus-parse. A sample is left out without an error when a label's value has a brace, as
-# every route with a parameter in Micrometer's metrics has; a value with a comma, as a list of hosts, is cut there.
-# Do: compare the number of samples with the number of lines, or use another parser.
+# Affects: Rust applications that read metrics with the prometheus-parse crate. A sample is silently dropped if a label
+# value contains a brace, as every parameterized route in Micrometer's metrics does. A value that contains a comma, such
+# as a list of hosts, is truncated at the comma.
+# Workaround: compare the number of samples with the number of lines, or use another parser.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "samples-vanish: prometheus-parse 0.2.5"
-echo "Expected: four samples with the labels as they stand in the text."
+echo "Expected: four samples, with the labels as they appear in the input."
 
 mkdir src
 cat > Cargo.toml <<'TOML'

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Hit: who writes Avro with Confluent's Go client and schemas that are registered beforehand (UseLatestVersion, no AutoRegisterSchemas).
-# The record is written in the order of the Go struct's fields, but marked with the registered schema. Where the two differ in order,
-# every reader sees values in the wrong fields, and nobody gets an error as long as the types fit.
-# Do: use its serde/avrov2, which writes by the registered schema, or keep the struct's fields in the schema's order.
+# Affects: applications that write Avro with Confluent's Go client and preregistered schemas (UseLatestVersion, no
+# AutoRegisterSchemas). The record is written in the Go struct's field order, but tagged with the registered schema. If
+# the orders differ, every consumer sees values in the wrong fields, without an error as long as the types match.
+# Workaround: use the client's serde/avrov2, which follows the registered schema, or keep the struct's fields in the
+# schema's order.
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 
 echo "swapped-avro-fields: github.com/confluentinc/confluent-kafka-go/v2 v2.15.0, schemaregistry/serde/avro (control: avrov2)"
-echo "Expected: what was written as from alice to bob is read so."
+echo "Expected: a record written as from alice to bob is read as from alice to bob."
 
 cat > main.go <<'GO'
 package main

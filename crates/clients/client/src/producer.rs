@@ -116,7 +116,7 @@ pub struct ProducerRecord<'a> {
 }
 
 impl<'a> ProducerRecord<'a> {
-    fn to_new_record(&self) -> NewRecord<'a> {
+    fn to_new_record(self) -> NewRecord<'a> {
         NewRecord { timestamp: Timestamp(self.timestamp_ms), key: self.key, value: self.value, headers: self.headers }
     }
 }

@@ -265,23 +265,9 @@ impl StreamsOptions {
                 self.on_decode_error = ErrorPolicy::DeadLetter(Some(value.to_owned()))
             }
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
-                self.on_decode_error = match value.rsplit('.').next() {
-                    Some("LogAndFailExceptionHandler") => ErrorPolicy::Stop,
-                    Some("LogAndContinueExceptionHandler") => ErrorPolicy::Skip,
-                    _ => return Err(invalid("Kafka's LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
-                }
+                self.on_decode_error = parse_deserialization_handler(value).map_err(invalid)?;
             }
-            "processing.exception.handler" => {
-                self.failed = match value.rsplit('.').next() {
-                    Some("LogAndFailProcessingExceptionHandler") => ErrorPolicy::Stop,
-                    Some("LogAndContinueProcessingExceptionHandler") => ErrorPolicy::Skip,
-                    _ => {
-                        return Err(invalid(
-                            "Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler",
-                        ));
-                    }
-                }
-            }
+            "processing.exception.handler" => self.failed = parse_processing_handler(value).map_err(invalid)?,
             "store.queries.enable" => {
                 self.serve_remote_queries = value.parse().map_err(|_| invalid("true or false"))?
             }
@@ -295,6 +281,24 @@ impl StreamsOptions {
             },
         }
         Ok(())
+    }
+}
+
+/// Returns the policy for a deserialization exception handler class, or a description of the accepted values.
+fn parse_deserialization_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
+    match class.rsplit('.').next() {
+        Some("LogAndFailExceptionHandler") => Ok(ErrorPolicy::Stop),
+        Some("LogAndContinueExceptionHandler") => Ok(ErrorPolicy::Skip),
+        _ => Err("Kafka's LogAndFailExceptionHandler or LogAndContinueExceptionHandler"),
+    }
+}
+
+/// Returns the policy for a processing exception handler class, or a description of the accepted values.
+fn parse_processing_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
+    match class.rsplit('.').next() {
+        Some("LogAndFailProcessingExceptionHandler") => Ok(ErrorPolicy::Stop),
+        Some("LogAndContinueProcessingExceptionHandler") => Ok(ErrorPolicy::Skip),
+        _ => Err("Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler"),
     }
 }
 

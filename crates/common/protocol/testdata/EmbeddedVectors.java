@@ -1,14 +1,14 @@
-// Makes kafka-embedded.txt: what Java consumers put into the classic protocol's bytes (ConsumerProtocol of kafka-clients 4.4.0), and what
-// Kafka reads from it.
+// Generates kafka-embedded.txt: the bytes that Java consumers embed in the classic protocol (ConsumerProtocol of
+// kafka-clients 4.4.0), and the values that Kafka decodes from them.
 //
 //   java -cp 'kafka_2.13-4.4.0/libs/*' EmbeddedVectors.java > kafka-embedded.txt
 //
 //   subscription VERSION HEX = TOPICS OWNED GENERATION RACK USERDATA
 //   assignment VERSION HEX = PARTITIONS USERDATA
 //
-// VERSION is the one that the bytes begin with; above 3 they are those of version 3, and something unknown may follow. Topics are separated by
-// commas, partitions are topic:0,1;topic:2, ~ is null, - is nothing. Kafka refuses every shorter part of bytes of version 3 and below; this
-// program stops when it does not.
+// VERSION is the version prefix of the bytes. Above 3, the bytes use the version 3 layout, and unknown data may follow.
+// Topics are separated by commas, partitions are topic:0,1;topic:2, ~ is null, - is empty. Kafka rejects every
+// truncated encoding of version 3 and below; this generator stops if it does not.
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;

@@ -1,10 +1,11 @@
-// Makes and reads the batches of kafka-batches.txt with Apache Kafka's own classes (kafka-clients 4.4.0).
+// Writes and reads the batches of kafka-batches.txt with Apache Kafka's own classes (kafka-clients 4.4.0).
 //
 //   javac -cp 'LIBS/*' -d OUT BatchVectors.java
 //   java -cp 'LIBS/*:OUT' BatchVectors write > kafka-batches.txt
 //   java -cp 'LIBS/*:OUT' BatchVectors read < FILE        (lines of the same form, one line printed per record)
 //
-// LIBS holds kafka-clients with its codecs: lz4-java, snappy-java, zstd-jni, slf4j-api. A line is a name and a batch in base64.
+// LIBS contains kafka-clients and its codecs: lz4-java, snappy-java, zstd-jni, slf4j-api. Each line has a name and a
+// batch in base64.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -107,7 +108,7 @@ public final class BatchVectors {
         print("abort", MemoryRecords.withEndTransactionMarker(41L, NOW, 9, 77L, (short) 3, new EndTransactionMarker(ControlRecordType.ABORT, -1)));
         LeaderChangeMessage change = leaderChange((short) 0, Uuid.ZERO_UUID, Uuid.ZERO_UUID);
         print("leader-change-0", MemoryRecords.withLeaderChangeMessage(42L, NOW, 9, ByteBuffer.allocate(512), change));
-        // Kafka writes and reads version 0 only, so far: of version 1 there is the value alone.
+        // Kafka only writes and reads version 0 so far. For version 1, only the value exists.
         ByteBuffer value = MessageUtil.toByteBufferAccessor(leaderChange((short) 1, directory, Uuid.ONE_UUID), (short) 1).buffer();
         System.out.println("leader-change-1-value " + Base64.getEncoder().withoutPadding().encodeToString(bytes(value)));
         SnapshotHeaderRecord header = new SnapshotHeaderRecord().setVersion((short) 0).setLastContainedLogTimestamp(NOW - 5);

@@ -25,10 +25,10 @@ pub struct ReadableRecords {
 /// A scan of the batches between two offsets.
 #[derive(Debug)]
 pub struct BatchScan {
-    next_offset: i64,
+    start_offset: i64,
     end: i64,
     /// The offset after the last batch that was scanned.
-    next: i64,
+    next_offset: i64,
     records: u64,
     oldest_timestamp: Option<Timestamp>,
     /// Aborted transactions that the scan has not reached yet, as (first offset, producer ID).
@@ -40,14 +40,14 @@ pub struct BatchScan {
 }
 
 impl BatchScan {
-    /// Starts a scan at `next_offset`, the offset that a group reads next.
+    /// Starts a scan at `start_offset`, the offset that a group reads next.
     #[must_use]
-    pub fn new(next_offset: i64, end: i64) -> BatchScan {
+    pub fn new(start_offset: i64, end: i64) -> BatchScan {
         let (aborted, aborted_producers) = Default::default();
         BatchScan {
-            next_offset,
+            start_offset,
             end,
-            next: next_offset,
+            next_offset: start_offset,
             records: 0,
             oldest_timestamp: None,
             aborted,
@@ -59,13 +59,13 @@ impl BatchScan {
     /// Returns the next offset to scan.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
-        self.next
+        self.next_offset
     }
 
     /// Returns whether the scan has reached the end.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.next >= self.end
+        self.next_offset >= self.end
     }
 
     /// Adds aborted transactions as (producer ID, first offset) pairs.
@@ -91,8 +91,8 @@ impl BatchScan {
 
     fn count_batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
         let last = header.last_offset().0;
-        self.has_gaps |= header.base_offset.0 > self.next;
-        self.next = self.next.max(last.saturating_add(1));
+        self.has_gaps |= header.base_offset.0 > self.next_offset;
+        self.next_offset = self.next_offset.max(last.saturating_add(1));
         while let Some(entry) = self.aborted.first().copied().filter(|(first, _)| *first <= last) {
             self.aborted.remove(&entry);
             self.aborted_producers.insert(entry.1);
@@ -105,18 +105,18 @@ impl BatchScan {
         let count = i64::from(header.record_count).max(0);
         let is_dense = count > i64::from(header.last_offset_delta);
         self.has_gaps |= !is_dense || header.is_transactional();
-        if last < self.next_offset || count == 0 {
+        if last < self.start_offset || count == 0 {
             return;
         }
         if header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0) {
             return;
         }
-        let read_before = (self.next_offset - header.base_offset.0).max(0);
-        let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.next_offset)).flatten();
+        let read_before = (self.start_offset - header.base_offset.0).max(0);
+        let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.start_offset)).flatten();
         let (records, oldest) = partial_count.unwrap_or_else(|| {
             // If only part of a compacted batch was read, its exact number of unread records is unknown, so compute an
             // upper bound.
-            let left = (last - self.next_offset.max(header.base_offset.0) + 1).min(count).max(0);
+            let left = (last - self.start_offset.max(header.base_offset.0) + 1).min(count).max(0);
             (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))
         });
         self.records += u64::try_from(records).unwrap_or(0);
@@ -127,7 +127,7 @@ impl BatchScan {
     /// `may_have_gaps` indicates that the log can have offsets without a readable record.
     #[must_use]
     pub fn finish(self, may_have_gaps: bool) -> ReadableRecords {
-        let unseen = u64::try_from(self.end.saturating_sub(self.next)).unwrap_or(0);
+        let unseen = u64::try_from(self.end.saturating_sub(self.next_offset)).unwrap_or(0);
         ReadableRecords {
             records: self.records.saturating_add(unseen),
             is_upper_bound: unseen > 0 && (may_have_gaps || self.has_gaps),

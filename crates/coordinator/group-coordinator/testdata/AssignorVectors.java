@@ -1,17 +1,20 @@
-// Makes kafka-assignors.txt: groups made at random, and what Apache Kafka's own assignors (kafka-group-coordinator 4.4.0) give them.
+// Generates kafka-assignors.txt: random groups and the assignments that Apache Kafka's own assignors
+// (kafka-group-coordinator 4.4.0) compute for them.
 //
 //   java -cp 'kafka_2.13-4.4.0/libs/*' AssignorVectors.java > kafka-assignors.txt
 //
-// The file is a list of scenarios. A step names the assignor; then come the topics with their partitions, and a line for every member: id,
-// instance id or -, topics subscribed to, =, and what Kafka's assignor gave it; a topic is its place in the line of topics. What a member has at the beginning of a step is what the step
-// before gave it; the first step of a scenario begins with nothing. A member `new<old` is a static one that comes back and takes what the old
-// one had.
+// The file is a list of scenarios. Each step names the assignor, then lists the topics with their partitions, then has
+// one line per member: ID, instance ID or -, subscribed topics, =, and Kafka's assignment. A topic is identified by its
+// index in the topics line. Each member starts a step with its assignment from the previous step; the first step of a
+// scenario starts with no assignments. A member `new<old` is a static member that rejoins and inherits the old member's
+// assignment.
 //
-// Kafka's coordinator hands its assignors members and topics in the order of hash maps. Here they come sorted, so that the result is
-// determined. One order stays Kafka's own: the uniform assignor walks the topics of a homogeneous group as a HashSet has them. Ids below 16
-// come sorted out of that; where ids are random such a step is called `loose`, and only sizes and what was kept can be compared.
+// Kafka's coordinator passes members and topics to its assignors in hash map order. Here they are sorted, so that the
+// result is deterministic. One order remains Kafka's own: the uniform assignor iterates over the topics of a
+// homogeneous group in HashSet order. That order is sorted for IDs below 16. With random IDs, such a step is marked
+// `loose`, and only assignment sizes and retained partitions can be compared.
 //
-// Every step is assigned a second time with racks everywhere: an assignor that looked at them would be reported.
+// Every step is assigned a second time with racks set everywhere, to report any assignor that uses them.
 
 import java.util.ArrayList;
 import java.util.Collections;
@@ -36,7 +39,7 @@ import org.apache.kafka.coordinator.group.modern.GroupSpecImpl;
 import org.apache.kafka.coordinator.group.modern.MemberSubscriptionAndAssignmentImpl;
 
 public final class AssignorVectors {
-    /** A member; {@code took} names whom it replaced in this step. */
+    /** A member. {@code took} names the member that it replaced in this step. */
     private static final class Member {
         Optional<String> instance = Optional.empty();
         String took = "";
@@ -92,7 +95,7 @@ public final class AssignorVectors {
             member.instance = Optional.of("i" + marks[random.nextInt(marks.length)] + (1000 - nextId));
         }
         subscribe(member);
-        // Sorted by id, those that come later shall not always be last.
+        // Members that join later must not always sort last by ID.
         members.put((char) ('a' + random.nextInt(26)) + "" + nextId++, member);
     }
 
@@ -102,9 +105,9 @@ public final class AssignorVectors {
         switch (shape) {
             case SAME -> member.topics.addAll(all);
             case MIXED -> all.stream().filter(id -> random.nextBoolean()).forEach(member.topics::add);
-            // Everybody has the first topics, some have more of them.
+            // All members subscribe to the first topics, and some subscribe to more.
             case NESTED -> member.topics.addAll(all.subList(0, 1 + random.nextInt(all.size())));
-            // All but a few are alike.
+            // All but a few members have the same subscription.
             case ALIKE -> {
                 member.topics.addAll(all);
                 if (random.nextInt(5) == 0) member.topics.remove(all.get(random.nextInt(all.size())));
@@ -139,7 +142,7 @@ public final class AssignorVectors {
         members.values().forEach(this::subscribe);
     }
 
-    /** A topic is deleted; one of another id takes its place. */
+    /** Deletes a topic and replaces it with one that has a different ID. */
     private void replaceTopic() {
         if (nextTopic > 15) return;
         Uuid gone = new ArrayList<>(counts.keySet()).get(random.nextInt(counts.size()));
@@ -189,7 +192,7 @@ public final class AssignorVectors {
     private void assign(long seed, StringBuilder out) {
         boolean isSame = members.values().stream().map(member -> member.topics).distinct().count() == 1;
         SubscriptionType type = isSame ? SubscriptionType.HOMOGENEOUS : SubscriptionType.HETEROGENEOUS;
-        // Every third scenario has both assignors in turn; else three of four have the uniform one.
+        // Every third scenario alternates between both assignors. Three in four of the others use the uniform one.
         boolean isUniform = seed % 3 == 0 ? random.nextBoolean() : seed / 4 % 4 != 0;
         ConsumerGroupPartitionAssignor assignor = isUniform ? new UniformAssignor() : new RangeAssignor();
         Map<String, TreeMap<Uuid, TreeSet<Integer>>> result = sorted(run(assignor, type, false));

@@ -1,19 +1,22 @@
-// Makes kafka-consumer.txt: what the classes of Apache Kafka's own coordinator (kafka-group-coordinator 4.4.0) say of consumer groups.
+// Generates kafka-consumer.txt: consumer group results computed by the classes of Apache Kafka's own coordinator
+// (kafka-group-coordinator 4.4.0).
 //
 //   java -cp 'kafka_2.13-4.4.0/libs/*' ConsumerVectors.java > kafka-consumer.txt
 //
-//   broker ID RACK                                         a broker of the image that follows; ~ for no rack
-//   topic ID NAME REPLICAS;REPLICAS..                      a topic of it, the replicas of each partition
-//   hash NAMES = HASH                                      the hash of these topics in that image (Utils.computeGroupHash)
+//   broker ID RACK               a broker in the following image; ~ for no rack
+//   topic ID NAME REPLICAS;REPLICAS..
+//                                a topic in that image, with the replicas of each partition
+//   hash NAMES = HASH            the hash of these topics in that image (Utils.computeGroupHash)
 //   step MEMBER | TARGET-EPOCH TARGET CHANGED SUBSCRIBED OWNED | OWNERS = MEMBER
-//                                                          a step of CurrentAssignmentBuilder, or fenced
-//   regex PATTERN = NAMES                                  the names of the line `names` that RE2/J matches whole, or invalid
+//                                a step of CurrentAssignmentBuilder, or fenced
+//   regex PATTERN = NAMES        the names from the `names` line that RE2/J fully matches, or invalid
+//   record KEY VALUE             a record of GroupCoordinatorRecordHelpers in hex, as serialized by
+//                                GroupCoordinatorRecordSerde
 //
-//   record KEY VALUE                                       a record of GroupCoordinatorRecordHelpers in hex, as GroupCoordinatorRecordSerde writes it
-//
-// A MEMBER is STATE EPOCH PREVIOUS ASSIGNED REVOKING. Assignments are topic:partition@epoch,partition@epoch;topic:.., targets and what a member
-// says that it owns the same without epochs; - is nothing, ~ is null. OWNERS are the epochs of partitions that have an owner. Text is escaped as in
-// Java, so that a line has only the spaces that this says.
+// A MEMBER is STATE EPOCH PREVIOUS ASSIGNED REVOKING. Assignments are topic:partition@epoch,partition@epoch;topic:...
+// Targets and the partitions that a member reports as owned use the same format without epochs. - is empty, ~ is null.
+// OWNERS are the epochs of partitions that have an owner. Strings are escaped as in Java, so that a line contains only
+// the spaces shown above.
 
 import com.google.re2j.Pattern;
 import com.google.re2j.PatternSyntaxException;
@@ -264,7 +267,7 @@ public final class ConsumerVectors {
         show(GroupCoordinatorRecordHelpers.newConsumerGroupEpochTombstoneRecord("g"));
     }
 
-    // Expressions
+    // Regular expressions
 
     private static void regexes() {
         List<String> names = List.of("a", "b", "ab", "abc", "A", "foo", "foo.bar", "foo-bar", "foo_bar", "fooxbar", "bar", "bar.1", "bar.22", "1", "12",

@@ -88,11 +88,8 @@ impl Controller {
             {
                 // The same broker incarnation is registering again because the response to its earlier request was
                 // lost. Return its existing epoch.
-                let broker_epoch = known.epoch().0;
-                return Ok(ControllerResult::response_only(BrokerRegistrationResponse {
-                    broker_epoch,
-                    ..Default::default()
-                }));
+                let response = BrokerRegistrationResponse { broker_epoch: known.epoch().0, ..Default::default() };
+                return Ok(ControllerResult::response_only(response));
             }
             // Only the live session of an unfenced broker blocks a new registration. A fenced broker has shut down or
             // is known to be gone.

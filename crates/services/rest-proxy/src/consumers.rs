@@ -520,7 +520,7 @@ impl Instance {
 }
 
 impl Settings {
-    fn to_consumer_options(&self) -> ConsumerOptions {
+    fn to_consumer_options(self) -> ConsumerOptions {
         ConsumerOptions {
             offset_reset: if self.start == Start::Latest {
                 OffsetResetPolicy::Latest

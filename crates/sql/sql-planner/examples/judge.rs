@@ -198,16 +198,17 @@ fn run_case(case: &Case<'_>) -> CaseResult {
     let out = records.flat_map(|(topic, source, records)| {
         records.iter().map(move |(_, record)| decode_output(topic, source, record))
     });
-    let formatted = |source: &Source| SourceDescription {
-        kind: if source.is_table { "TABLE" } else { "STREAM" },
-        schema: source.format_columns(),
-    };
-    let sources = catalog.sources().map(|source| (source.name.clone(), formatted(source))).collect();
+    let sources = catalog.sources().map(|source| (source.name.clone(), describe_source(source))).collect();
     let mut query_outputs: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
     for (at, select_query) in &selects {
         query_outputs[*at] = Some(topics.run_select(select_query));
     }
     CaseResult { out: out.collect(), sources, answers: query_outputs, ..CaseResult::default() }
+}
+
+/// Returns the kind and schema of a stream or table.
+fn describe_source(source: &Source) -> SourceDescription {
+    SourceDescription { kind: if source.is_table { "TABLE" } else { "STREAM" }, schema: source.format_columns() }
 }
 
 impl Topics {

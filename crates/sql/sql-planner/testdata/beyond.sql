@@ -1,6 +1,6 @@
 -- Features that users request and ksqlDB rejects. Same format as queries.sql.
 
-# a stream with itself, into a topic
+# stream self-join into a topic
 CREATE STREAM clicks (who STRING KEY, page STRING) WITH (KAFKA_TOPIC = 'clicks', VALUE_FORMAT = 'JSON');
 CREATE STREAM ways AS SELECT a.who, a.page AS first, b.page AS then_ FROM clicks a
     JOIN clicks b WITHIN (0 SECONDS, 1 MINUTE) ON a.who = b.who AND a.page <> b.page;
@@ -9,7 +9,7 @@ CREATE STREAM ways AS SELECT a.who, a.page AS first, b.page AS then_ FROM clicks
 < clicks "bob" {"page": "home"} @30
 > WAYS "ann" {"FIRST":"home","THEN_":"cart"} @20
 
-# a table with itself
+# table self-join
 CREATE TABLE people (id INT PRIMARY KEY, name STRING, boss INT) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 CREATE TABLE bosses AS SELECT p.id, p.name AS name, b.name AS boss FROM people p JOIN people b ON p.boss = b.id;
 SELECT p.name, b.name FROM people p LEFT JOIN people b ON p.boss = b.id ORDER BY 1;
@@ -19,7 +19,7 @@ SELECT p.name, b.name FROM people p LEFT JOIN people b ON p.boss = b.id ORDER BY
 ? "ann" null
 ? "bob" "ann"
 
-# a table's row by its key and by more
+# table lookup by key with an additional condition
 CREATE STREAM orders (id INT KEY, item STRING, n INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE items (name STRING PRIMARY KEY, stock INT, sold BOOLEAN) WITH (KAFKA_TOPIC = 'items', VALUE_FORMAT = 'JSON');
 CREATE STREAM sent AS SELECT o.item, o.id, stock FROM orders o JOIN items i ON o.item = i.name AND o.n <= i.stock AND sold;
@@ -34,7 +34,7 @@ CREATE STREAM seen AS SELECT o.item, o.id, stock FROM orders o LEFT JOIN items i
 > SEEN "tea" {"ID":2,"STOCK":null}
 > SEEN "pot" {"ID":3,"STOCK":5}
 
-# two tables by their keys and by more, also while rows change
+# table-table join by key with an additional condition, including row updates
 CREATE TABLE a (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE TABLE b (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 CREATE TABLE same AS SELECT a.id, a.v AS v FROM a JOIN b ON a.id = b.id AND a.v = b.v;
@@ -49,7 +49,7 @@ SELECT a.id, b.v FROM a LEFT JOIN b ON a.id = b.id AND a.v < b.v ORDER BY a.id;
 ? 1 2
 ? 2 null
 
-# windows beside a table without them
+# windowed source joined with a non-windowed table
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE per AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
 CREATE TABLE names (k STRING PRIMARY KEY, name STRING) WITH (KAFKA_TOPIC = 'names', VALUE_FORMAT = 'JSON');
@@ -62,7 +62,7 @@ SELECT name, per.WINDOWSTART AS start, n FROM per LEFT JOIN names ON per.k = nam
 ? "ann" 0 1
 ? "ann" 10000 2
 
-# the newest window of each key
+# the latest window of each key
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE demand AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
 CREATE TABLE supply (k STRING PRIMARY KEY, free INT) WITH (KAFKA_TOPIC = 'supply', VALUE_FORMAT = 'JSON');
@@ -81,7 +81,7 @@ SELECT k, n FROM LATEST(demand);
 > PRICES "a" {"N":2,"FREE":null} @13000
 > PRICES "b" {"N":1,"FREE":null} @3000
 
-# groups of a table's windows
+# grouping a table's windows
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
 CREATE TABLE totals AS SELECT k, SUM(n) AS n FROM t GROUP BY k;
@@ -92,7 +92,7 @@ CREATE TABLE totals AS SELECT k, SUM(n) AS n FROM t GROUP BY k;
 > TOTALS "a" {"N":2} @2000
 > TOTALS "a" {"N":3} @12000
 
-# a query in place of a list
+# subquery as an IN list
 CREATE STREAM orders (id INT KEY, customer STRING, price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE customers (name STRING PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'customers', VALUE_FORMAT = 'JSON');
 SELECT id FROM orders WHERE customer IN (SELECT name FROM customers WHERE city = 'Ulm')
@@ -105,7 +105,7 @@ SELECT id FROM orders WHERE customer IN (SELECT name FROM customers WHERE city =
 < customers "cyd" {"city": "Ulm"}
 ? 1
 
-# a query in place of a value, and within another one
+# scalar and nested subqueries
 CREATE STREAM orders (id INT KEY, price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 SELECT id, price * 100 / (SELECT SUM(price) FROM orders) AS share FROM orders
     WHERE price > (SELECT AVG(price) FROM orders WHERE id <> (SELECT MAX(id) FROM orders));
@@ -115,7 +115,7 @@ SELECT id, price * 100 / (SELECT SUM(price) FROM orders) AS share FROM orders
 ? 2 30
 ? 3 60
 
-# a table of a query beside a stream, for as long as both go on
+# derived table joined with a stream in a continuous query
 CREATE STREAM orders (customer STRING KEY, price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE customers (name STRING PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'customers', VALUE_FORMAT = 'JSON');
 CREATE STREAM ulm AS SELECT o.customer, price FROM orders o
@@ -128,7 +128,7 @@ CREATE STREAM ulm AS SELECT o.customer, price FROM orders o
 < orders "ann" {"price": 3}
 > ULM "ann" {"PRICE":1}
 
-# queries with names
+# common table expressions
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 WITH totals AS (SELECT city, SUM(n) AS total FROM s GROUP BY city), large AS (SELECT * FROM totals WHERE total > 1)
     SELECT city, total FROM large ORDER BY total DESC;
@@ -139,7 +139,7 @@ WITH totals AS (SELECT city, SUM(n) AS total FROM s GROUP BY city), large AS (SE
 ? "Rom" 9
 ? "Ulm" 4
 
-# the rows of several queries, each once or all
+# UNION and UNION ALL
 CREATE STREAM a (v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b (v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 SELECT v FROM a UNION SELECT v FROM b UNION ALL SELECT v FROM b ORDER BY v;
@@ -161,7 +161,7 @@ CREATE STREAM both AS SELECT k, v FROM a UNION ALL SELECT k, -v AS v FROM b;
 > BOTH null {"K":1,"V":1}
 > BOTH null {"K":2,"V":-2}
 
-# tables beside a stream
+# union of tables and a stream
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
 CREATE TABLE u (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 'u', VALUE_FORMAT = 'JSON');
 CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
@@ -176,7 +176,7 @@ SELECT 't' AS of, v FROM t UNION ALL SELECT 'u', v FROM u UNION ALL SELECT 's', 
 ? "s" 3
 ? "t" 5
 
-# groups and order in answers, by name, number and expression
+# GROUP BY and ORDER BY in query results, by name, position and expression
 CREATE TABLE people (id INT PRIMARY KEY, city STRING, age INT) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 SELECT UCASE(city), COUNT(*), SUM(age) AS age FROM people GROUP BY 1 HAVING MAX_AGE IS NULL ORDER BY 2 DESC, -SUM(age);
 ! unknown column MAX_AGE
@@ -188,14 +188,14 @@ SELECT UCASE(city), COUNT(*), SUM(age) AS age FROM people GROUP BY 1 ORDER BY 2 
 ? "ROM" 2 35
 ? "ULM" 1 20
 
-# groups whose rows have moved away are in no answer
+# groups whose rows have all moved to other groups are omitted from results
 CREATE TABLE people (id INT PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 SELECT DISTINCT city FROM people;
 < people 1 {"city": "Ulm"}
 < people 1 {"city": "Rom"}
 ? "Rom"
 
-# what cannot be
+# rejected statements
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE w AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 MINUTE) GROUP BY k;

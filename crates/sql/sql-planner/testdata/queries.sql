@@ -7,13 +7,13 @@ CREATE STREAM dear AS SELECT id, UCASE(item) AS item, price * 2 AS twice FROM or
 < orders 2 {"item": "pot", "price": 20} @7
 > DEAR 2 {"ITEM":"POT","TWICE":40.0} @7
 
-# an expression without a name gets one
+# an unnamed expression gets a generated name
 CREATE STREAM a (v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b AS SELECT v + 1, v / 2, v % 2 = 0 FROM a;
 < a null {"v": 5}
 > B null {"KSQL_COL_0":6,"KSQL_COL_1":2,"KSQL_COL_2":false}
 
-# NULL is in no condition, and stays in calculations
+# NULL satisfies no condition and propagates through calculations
 CREATE STREAM a (v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b AS SELECT v + 1 AS w, v IS NULL AS n, COALESCE(v, 9) AS c FROM a WHERE v IS NULL OR v > 1;
 CREATE STREAM c AS SELECT v FROM a WHERE NOT (v = 1);
@@ -52,7 +52,7 @@ CREATE TABLE t AS SELECT a, b, COUNT(*) AS n FROM s GROUP BY a, b HAVING COUNT(*
 < s null {"a": null, "b": 1}
 > T {"A":"x","B":1} {"N":2}
 
-# a table's groups change back
+# table aggregations retract old values
 CREATE TABLE people (id INT PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 CREATE TABLE cities AS SELECT city, COUNT(*) AS n FROM people GROUP BY city;
 < people 1 {"city": "Ulm"}
@@ -65,7 +65,7 @@ CREATE TABLE cities AS SELECT city, COUNT(*) AS n FROM people GROUP BY city;
 > CITIES "Bonn" {"N":1}
 > CITIES "Ulm" {"N":0}
 
-# events of a time
+# windowed aggregation
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS, GRACE PERIOD 0 SECONDS) GROUP BY k
     EMIT FINAL;
@@ -85,7 +85,7 @@ CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECOND
 < s "b" null @3000
 > T "a" {"N":1} @1000
 
-# a stream with a table
+# stream-table join
 CREATE STREAM orders (id INT KEY, customer STRING) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE customers (name STRING PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'customers', VALUE_FORMAT = 'JSON');
 CREATE STREAM sent AS SELECT o.customer, o.id, c.city FROM orders o LEFT JOIN customers c ON o.customer = c.name;
@@ -95,7 +95,7 @@ CREATE STREAM sent AS SELECT o.customer, o.id, c.city FROM orders o LEFT JOIN cu
 > SENT "ann" {"ID":1,"CITY":"Ulm"}
 > SENT "bob" {"ID":2,"CITY":null}
 
-# two streams within a time, by two columns
+# windowed stream-stream join on two columns
 CREATE STREAM l (a INT, b INT, x INT) WITH (KAFKA_TOPIC = 'l', FORMAT = 'JSON');
 CREATE STREAM r (a INT, b INT, y INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON');
 CREATE STREAM j AS SELECT l.a, l.b, x, y FROM l JOIN r WITHIN 1 SECOND ON l.a = r.a AND r.b = l.b;
@@ -105,14 +105,14 @@ CREATE STREAM j AS SELECT l.a, l.b, x, y FROM l JOIN r WITHIN 1 SECOND ON l.a = 
 < r null {"a": 1, "b": 2, "y": 6} @5000
 > J {"L_A":1,"L_B":2} {"X":3,"Y":5} @300
 
-# a stream with itself
+# stream self-join
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT a.v, b.v FROM s a JOIN s b WITHIN (0 SECONDS, 1 MINUTE) ON a.k = b.k WHERE a.v < b.v;
 < s 1 {"v": 1} @10
 < s 1 {"v": 2} @20
 ? 1 2
 
-# two tables, and a table by another's key
+# table-table and foreign-key joins
 CREATE TABLE a (id INT PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE TABLE b (id INT PRIMARY KEY, w STRING, a_id INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 CREATE TABLE ab AS SELECT a.id, v, w FROM a JOIN b ON a.id = b.id;
@@ -123,7 +123,7 @@ CREATE TABLE ba AS SELECT b.id, w, v FROM b JOIN a ON b.a_id = a.id;
 > AB 1 {"V":"one","W":"first"}
 > BA 7 {"W":"seven","V":"one"}
 
-# rows of an array
+# expanding an array into rows
 CREATE STREAM s (k INT KEY, tags ARRAY<STRING>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE STREAM t AS SELECT k, EXPLODE(tags) AS tag FROM s;
 < s 1 {"tags": ["a", "b"]}
@@ -144,7 +144,7 @@ SELECT d, d + 1, d * 0.5, ROUND(d) FROM s;
 < s null {"d": 12.5}
 ? 12.50 13.50 6.250 13
 
-# answers in an order, of the newest rows
+# ordered results from the latest rows
 CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
 SELECT id, n FROM t WHERE n > 0 ORDER BY n DESC LIMIT 2;
 < t 1 {"n": 1}
@@ -155,7 +155,7 @@ SELECT id, n FROM t WHERE n > 0 ORDER BY n DESC LIMIT 2;
 ? 1 9
 ? 3 3
 
-# groups in an answer
+# GROUP BY in query results
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT city, SUM(n) AS total FROM s GROUP BY city ORDER BY total;
 < s null {"city": "Ulm", "n": 5}
@@ -164,20 +164,20 @@ SELECT city, SUM(n) AS total FROM s GROUP BY city ORDER BY total;
 ? "Bonn" 1
 ? "Ulm" 7
 
-# texts beside other types
+# strings combined with other types
 CREATE STREAM s (day DATE, at TIMESTAMP, n BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT n FROM s WHERE day = '1970-01-02' AND at < '1971' AND n IN ('7', 8) AND ROWTIME < '1970-01-01T00:00:01';
 < s null {"day": 1, "at": 5, "n": 7}
 < s null {"day": 2, "at": 5, "n": 7}
 ? 7
 
-# DELIMITED is quoted where it has to be
+# DELIMITED values are quoted where necessary
 CREATE STREAM s (k STRING KEY, a STRING, b INT) WITH (KAFKA_TOPIC = 's', FORMAT = 'DELIMITED');
 CREATE STREAM t AS SELECT k, a, b + 1 AS b FROM s;
 < s "x" "\"a,b\",1"
 > T "x" "\"a,b\",2"
 
-# a query of a query
+# nested query
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT city, total FROM (SELECT city, SUM(n) AS total FROM s GROUP BY city) t WHERE total > 2;
 < s null {"city": "Ulm", "n": 2}
@@ -185,7 +185,7 @@ SELECT city, total FROM (SELECT city, SUM(n) AS total FROM s GROUP BY city) t WH
 < s null {"city": "Ulm", "n": 2}
 ? "Ulm" 4
 
-# the rows of two queries
+# union of two queries
 CREATE STREAM a (v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b (w BIGINT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 SELECT w FROM b UNION ALL SELECT v + 10 FROM a ORDER BY w;
@@ -196,7 +196,7 @@ SELECT w FROM b UNION ALL SELECT v + 10 FROM a ORDER BY w;
 ? 5
 ? 12
 
-# each row once
+# distinct rows
 CREATE STREAM s (city STRING, n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT DISTINCT city FROM s ORDER BY city;
 < s null {"city": "Ulm", "n": 2}
@@ -205,12 +205,12 @@ SELECT DISTINCT city FROM s ORDER BY city;
 ? "Bonn"
 ? "Ulm"
 
-# a count of nothing
+# count of no rows
 CREATE STREAM s (n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT COUNT(*), SUM(n), MAX(n) FROM s;
 ? 0 0 null
 
-# a source with windows beside one without
+# windowed source joined with a non-windowed source
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
 CREATE STREAM w (k STRING KEY, n BIGINT)

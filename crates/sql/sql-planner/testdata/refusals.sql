@@ -9,7 +9,7 @@ SELECT prize FROM s;
 SELECT a FROM orders;
 ! unknown stream or table ORDERS
 
-# a name that two sources have
+# a name that is ambiguous between two sources
 CREATE STREAM a (k INT KEY, v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
 CREATE STREAM b (k INT KEY, v INT) WITH (KAFKA_TOPIC = 'b', VALUE_FORMAT = 'JSON');
 SELECT v FROM a JOIN b WITHIN 1 HOUR ON a.k = b.k;

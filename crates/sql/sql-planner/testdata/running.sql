@@ -1,6 +1,6 @@
 -- Subqueries, UNION and DISTINCT in continuous queries. Same format as queries.sql.
 
-# events look up the keys of a table as it is now, and keep their own key
+# events look up a table's current keys and keep their own key
 CREATE STREAM orders (id INT KEY, customer STRING) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE customers (name STRING PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'customers', VALUE_FORMAT = 'JSON');
 CREATE STREAM near AS SELECT * FROM orders WHERE customer IN (SELECT name FROM customers WHERE city = 'Ulm');
@@ -34,7 +34,7 @@ INSERT INTO served SELECT id, zone IN (SELECT zone FROM cars) AS ok FROM rides;
 > served 2 {"OK":false}
 > served 3 {"OK":true}
 
-# rows of a table come and go with the list; as with any WHERE, a row that fails it is deleted
+# table rows are added and removed as the list changes; as with any WHERE, a row that fails it is deleted
 CREATE TABLE people (id INT PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 CREATE TABLE storms (id INT PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'storms', VALUE_FORMAT = 'JSON');
 CREATE TABLE warned AS SELECT id, city FROM people WHERE city IN (SELECT city FROM storms);
@@ -50,7 +50,7 @@ CREATE TABLE warned AS SELECT id, city FROM people WHERE city IN (SELECT city FR
 > WARNED 2 {"CITY":"Bonn"}
 > WARNED 2 null
 
-# the values of a stream as the list, two subqueries, and groups of what is left
+# a stream's values as the list, two subqueries, and grouping of the remaining rows
 CREATE STREAM logins (who STRING KEY, ip STRING) WITH (KAFKA_TOPIC = 'logins', VALUE_FORMAT = 'JSON');
 CREATE STREAM alarms (ip STRING, who STRING) WITH (KAFKA_TOPIC = 'alarms', VALUE_FORMAT = 'JSON');
 CREATE TABLE risky AS SELECT who, COUNT(*) AS n FROM logins
@@ -163,7 +163,7 @@ SELECT DISTINCT k, v FROM s ORDER BY k;
 ? "a" null
 ? "b" 1
 
-# what a running query cannot have
+# features that continuous queries reject
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT v FROM s WHERE v > (SELECT v FROM t) EMIT CHANGES;

@@ -17,7 +17,7 @@ SELECT city, km, n FROM rides;
 < rides "Ulm" {"km": 3}
 ? "Ulm" 3 null
 
-# Protobuf declares the columns, by the message that is named
+# Protobuf declares the columns from the named message
 = rides-key PROTOBUF syntax = "proto3"; message Key { int32 id = 1; }
 = rides-value PROTOBUF syntax = "proto3"; package a; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; message Other { bool b = 1; } message Ride { enum Kind { CAR = 0; BUS = 1; } Kind kind = 1; uint32 km = 2; google.protobuf.Timestamp begun = 3; google.protobuf.StringValue note = 4; map<int32, double> rates = 5; }
 CREATE STREAM rides (id INT) WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF');
@@ -40,7 +40,7 @@ CREATE STREAM back WITH (FORMAT = 'JSON') AS SELECT * FROM s;
 < j 1 {"d": -1.23456789012345678901, "day": -10, "t": 3723004, "ts": -1, "b": "AP8=", "l": 9007199254740993, "s": {"ds": [0.0], "m": {"x": 0}}}
 > BACK 1 {"D":-1.23456789012345678901,"DAY":-10,"T":3723004,"TS":-1,"B":"AP8=","L":9007199254740993,"NONE":null,"S":{"DS":[0.0],"M":{"x":0}}}
 
-# a schema that is named by its id keeps its spelling, and supplies defaults
+# a schema referenced by ID keeps its spelling and supplies defaults
 = other-value AVRO {"type": "record", "name": "R", "fields": [{"name": "fare", "type": "long"}, {"name": "unit", "type": "string", "default": "EUR"}, {"name": "note", "type": ["null", "string"]}]}
 CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1);
 : R `fare` BIGINT, `unit` STRING, `note` STRING
@@ -49,7 +49,7 @@ CREATE STREAM o WITH (VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1) AS SELECT * FR
 < s null {"fare": 3}
 > O null {"fare":3,"unit":"EUR","note":null}
 
-# a map of Avro as Kafka Connect writes it, and a number in a STRING column
+# an Avro map as Kafka Connect writes it, and a number in a STRING column
 = m-value AVRO {"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}, {"name": "m", "type": {"type": "array", "items": {"type": "record", "name": "E", "fields": [{"name": "key", "type": ["null", "string"]}, {"name": "value", "type": ["null", "int"]}]}}}]}
 CREATE STREAM m (n STRING, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 'm', VALUE_FORMAT = 'AVRO');
 SELECT n, m FROM m;
@@ -63,7 +63,7 @@ CREATE STREAM n WITH (KAFKA_TOPIC = 'n', VALUE_FORMAT = 'AVRO');
 CREATE STREAM n WITH (KAFKA_TOPIC = 'n', VALUE_FORMAT = 'AVRO', WRAP_SINGLE_VALUE = false);
 : N `ROWVAL` INTEGER
 
-# what does not go with a schema
+# invalid uses of a schema
 = r-value AVRO {"type": "record", "name": "R", "fields": [{"name": "fare", "type": "int"}]}
 CREATE STREAM t WITH (KAFKA_TOPIC = 'trips', VALUE_FORMAT = 'AVRO');
 ! declare the columns

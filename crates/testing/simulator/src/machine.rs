@@ -294,17 +294,7 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
         }
     }
     if options.streams {
-        for (name, value) in [
-            ("group.min.session.timeout.ms", "1000"),
-            ("group.streams.min.heartbeat.interval.ms", "500"),
-            ("group.streams.heartbeat.interval.ms", "500"),
-            ("group.streams.min.session.timeout.ms", "3000"),
-            ("group.streams.session.timeout.ms", "3000"),
-            ("group.streams.num.standby.replicas", &between(0, 1)),
-            ("group.streams.initial.rebalance.delay.ms", &between(0, 3_000)),
-        ] {
-            properties.set(name, value);
-        }
+        set_streams_properties(&mut properties, between);
     }
     // Enable trimming of the metadata log only for even seeds. With odd seeds the log keeps growing, so a crash has
     // more data to damage.
@@ -313,6 +303,21 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
         properties.set("metadata.max.retention.ms", "5000");
     }
     properties
+}
+
+/// Sets short timeouts for streams groups, using `between` to pick a random value from an inclusive range.
+fn set_streams_properties(properties: &mut Properties, mut between: impl FnMut(u64, u64) -> String) {
+    for (name, value) in [
+        ("group.min.session.timeout.ms", "1000"),
+        ("group.streams.min.heartbeat.interval.ms", "500"),
+        ("group.streams.heartbeat.interval.ms", "500"),
+        ("group.streams.min.session.timeout.ms", "3000"),
+        ("group.streams.session.timeout.ms", "3000"),
+        ("group.streams.num.standby.replicas", &between(0, 1)),
+        ("group.streams.initial.rebalance.delay.ms", &between(0, 3_000)),
+    ] {
+        properties.set(name, value);
+    }
 }
 
 /// Sets the node's roles and listeners and, in a cluster, the controller addresses. Clusters use short timeouts, so

@@ -191,20 +191,12 @@ async fn send_remote(
     match op {
         ShareStateRequest::Initialize(InitialState { state_epoch, start }) => {
             use m::initialize_share_group_state_request as r;
-            let partition = r::PartitionData {
-                partition: key.partition,
-                state_epoch: *state_epoch,
-                start_offset: *start,
-                ..r::PartitionData::default()
-            };
+            let (partition, state_epoch, start_offset) = (key.partition, *state_epoch, *start);
+            let partition = r::PartitionData { partition, state_epoch, start_offset, ..r::PartitionData::default() };
             let topic = r::InitializeStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::InitializeShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
             let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
-                let one = result
-                    .results
-                    .first()
-                    .and_then(|topic| topic.partitions.first())
-                    .ok_or_else(unexpected_reply_error)?;
+                let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
             });
             result.await.map_err(network_error)?
@@ -216,11 +208,7 @@ async fn send_remote(
             let topic = r::ReadStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::ReadShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
             let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
-                let one = result
-                    .results
-                    .first()
-                    .and_then(|topic| topic.partitions.first())
-                    .ok_or_else(unexpected_reply_error)?;
+                let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref())?;
                 Ok(to_state_reply(one))
             });
@@ -229,11 +217,7 @@ async fn send_remote(
         ShareStateRequest::Write(written) => {
             let request = write_request(key, written);
             let result = peers.send_request(to, &request, WRITE_VERSION, REQUEST_TIMEOUT, |result| {
-                let one = result
-                    .results
-                    .first()
-                    .and_then(|topic| topic.partitions.first())
-                    .ok_or_else(unexpected_reply_error)?;
+                let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
             });
             result.await.map_err(network_error)?
@@ -244,11 +228,7 @@ async fn send_remote(
             let topic = r::ReadStateSummaryData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::ReadShareGroupStateSummaryRequest { group_id, topics: vec![topic], ..Default::default() };
             let result = peers.send_request(to, &request, SUMMARY_VERSION, REQUEST_TIMEOUT, |result| {
-                let one = result
-                    .results
-                    .first()
-                    .and_then(|topic| topic.partitions.first())
-                    .ok_or_else(unexpected_reply_error)?;
+                let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref())?;
                 Ok(to_summary_reply(one))
             });
@@ -260,16 +240,17 @@ async fn send_remote(
             let topic = r::DeleteStateData { topic_id, partitions: vec![partition], ..Default::default() };
             let request = r::DeleteShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
             let result = peers.send_request(to, &request, SHARE_STATE_API_VERSION, REQUEST_TIMEOUT, |result| {
-                let one = result
-                    .results
-                    .first()
-                    .and_then(|topic| topic.partitions.first())
-                    .ok_or_else(unexpected_reply_error)?;
+                let one = first_partition(&result.results, |topic| &topic.partitions)?;
                 check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
             });
             result.await.map_err(network_error)?
         }
     }
+}
+
+/// Returns the first partition of the first topic in a response, or an error if there is none.
+fn first_partition<T, P>(topics: &[T], partitions: impl FnOnce(&T) -> &Vec<P>) -> Result<&P, ApiError> {
+    topics.first().and_then(|topic| partitions(topic).first()).ok_or_else(unexpected_reply_error)
 }
 
 fn to_state_reply(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {

@@ -119,7 +119,7 @@ mod tests {
     use types::Clock;
 
     /// Returns the total sleep time when each work phase, given in milliseconds, processes 1,000 bytes.
-    fn total_sleep_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {
+    fn total_pause_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {
         let (clock, waited) = (ManualClock::default(), Cell::new(Duration::ZERO));
         let pause = |time: Duration| {
             clock.advance(time.as_millis() as u64);
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn cleaner_sleeps_as_long_as_it_works() {
-        assert_eq!(total_sleep_ms(f64::MAX, &[3, 7, 0]), 10);
+        assert_eq!(total_pause_ms(f64::MAX, &[3, 7, 0]), 10);
         assert_eq!(
-            total_sleep_ms(f64::MAX, &[500]),
+            total_pause_ms(f64::MAX, &[500]),
             MAX_CPU_SLEEP.as_millis(),
             "a long disk wait should not lengthen the sleep"
         );
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn cleaner_respects_io_rate_limit() {
         // 3,000 bytes at 250 a second take 12 s, of which 0.3 s are work.
-        assert_eq!(total_sleep_ms(250.0, &[100, 100, 100]), 11_700);
+        assert_eq!(total_pause_ms(250.0, &[100, 100, 100]), 11_700);
     }
 
     #[test]

@@ -160,6 +160,7 @@ fn assemble(
     });
     let (log_dirs, cold_reads) = (dirs.handles, ColdReads::default());
     let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, cold_reads });
+    let max_telemetry_series = usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let broker = Arc::new(Broker {
         coordinators: coordinators.connect(&replica_manager, Arc::clone(&policies.authorization)),
         context,
@@ -172,9 +173,7 @@ fn assemble(
         request_memory: memory,
         sessions,
         follower_fetches: DelayedFollowerFetches::default(),
-        client_telemetry: ClientTelemetryStore::new(
-            usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0),
-        ),
+        client_telemetry: ClientTelemetryStore::new(max_telemetry_series),
         liveness_probes: LivenessProbes::default(),
         recently_fenced: policies.recently_fenced,
         schemas: OnceLock::new(),

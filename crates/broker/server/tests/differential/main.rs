@@ -55,7 +55,7 @@ use std::path::PathBuf;
 const TRANSCRIPT_FILE: &str = "kafka-4.4.0.txt";
 const DETAILS_FILE: &str = "kafka-4.4.0-heard.txt";
 const HEADER: &str =
-    "# What Apache Kafka 4.4.0 answers to the steps in this folder; recorded as main.rs says, not written.\n";
+    "# Apache Kafka 4.4.0's responses to the steps in this directory. Do not edit; see main.rs to record them.\n";
 
 /// All responses from one broker.
 struct BrokerResponses {

@@ -9,8 +9,9 @@ use crate::script::{format_transcript, parse_transcript};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-const HEADER: &str = "# What Thalweg answers where it differs from Kafka on purpose; written by \
-    `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, and read by who renews it.\n";
+const HEADER: &str = "\
+    # Thalweg's responses where it intentionally differs from Kafka. Review the diff when you regenerate it with:\n\
+    # `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`\n";
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential/thalweg.txt")

@@ -358,36 +358,7 @@ pub(crate) fn list_offsets(script: &mut Script) {
     append(script, "l", 0, plain_batch(3));
     append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000));
     append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 500));
-    for timestamp in [
-        -1,
-        -2,
-        -3,
-        -4,
-        -5,
-        -6,
-        -7,
-        i64::MIN,
-        0,
-        FIRST_TIMESTAMP_MS,
-        FIRST_TIMESTAMP_MS + 5,
-        FIRST_TIMESTAMP_MS + 20,
-        FIRST_TIMESTAMP_MS + 21,
-        FIRST_TIMESTAMP_MS + 1_010,
-        FIRST_TIMESTAMP_MS + 1_011,
-        i64::MAX,
-    ] {
-        let formatted = if timestamp > 1_000 && timestamp < i64::MAX {
-            format!("first+{}", timestamp - FIRST_TIMESTAMP_MS)
-        } else {
-            timestamp.to_string()
-        };
-        script.step_all_versions(&format!("time-{formatted}"), |_| {
-            list_offsets_request("l", partition_at_timestamp(timestamp))
-        });
-        script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
-            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
-        });
-    }
+    list_offsets_by_timestamp(script);
     for current_leader_epoch in [0, 5, -2] {
         script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
             list_offsets_request("l", ListOffsetsPartition { current_leader_epoch, ..partition_at_timestamp(-1) })
@@ -439,6 +410,40 @@ pub(crate) fn list_offsets(script: &mut Script) {
         timeout_ms: 0,
         ..list_offsets_request("l", partition_at_timestamp(-1))
     });
+}
+
+/// Adds ListOffsets steps for special and ordinary timestamps, on a partition with records and on an empty one.
+fn list_offsets_by_timestamp(script: &mut Script) {
+    for timestamp in [
+        -1,
+        -2,
+        -3,
+        -4,
+        -5,
+        -6,
+        -7,
+        i64::MIN,
+        0,
+        FIRST_TIMESTAMP_MS,
+        FIRST_TIMESTAMP_MS + 5,
+        FIRST_TIMESTAMP_MS + 20,
+        FIRST_TIMESTAMP_MS + 21,
+        FIRST_TIMESTAMP_MS + 1_010,
+        FIRST_TIMESTAMP_MS + 1_011,
+        i64::MAX,
+    ] {
+        let formatted = if timestamp > 1_000 && timestamp < i64::MAX {
+            format!("first+{}", timestamp - FIRST_TIMESTAMP_MS)
+        } else {
+            timestamp.to_string()
+        };
+        script.step_all_versions(&format!("time-{formatted}"), |_| {
+            list_offsets_request("l", partition_at_timestamp(timestamp))
+        });
+        script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
+            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
+        });
+    }
 }
 
 pub(crate) fn leader_epochs(script: &mut Script) {

@@ -44,12 +44,8 @@ impl MockBroker {
                     ..Coordinator::default()
                 };
                 let coordinators = request.coordinator_keys.iter().map(coordinator).collect();
-                encode_response(
-                    key,
-                    version,
-                    id,
-                    &FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() },
-                )
+                let response = FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
+                encode_response(key, version, id, &response)
             }
             ApiKey::InitProducerId => {
                 let request = InitProducerIdRequest::decode(reader, version).expect("the request should decode");
@@ -79,12 +75,8 @@ impl MockBroker {
                     self.record_request(outcome.to_owned());
                     (-1, -1)
                 };
-                encode_response(
-                    key,
-                    version,
-                    id,
-                    &EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() },
-                )
+                let response = EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() };
+                encode_response(key, version, id, &response)
             }
             ApiKey::ShareGroupHeartbeat => {
                 let request = ShareGroupHeartbeatRequest::decode(reader, version).expect("the request should decode");
@@ -95,12 +87,8 @@ impl MockBroker {
                     Some(ProduceFault::Code(code)) => code.code(),
                     _ => 0,
                 };
-                encode_response(
-                    key,
-                    version,
-                    id,
-                    &ShareGroupHeartbeatResponse { member_epoch: 1, error_code, ..Default::default() },
-                )
+                let response = ShareGroupHeartbeatResponse { member_epoch: 1, error_code, ..Default::default() };
+                encode_response(key, version, id, &response)
             }
             _ => return None,
         };

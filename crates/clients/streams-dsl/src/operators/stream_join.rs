@@ -108,20 +108,9 @@ impl<K: Key, A: Value> KStream<K, A> {
             stream_time_clock: graph.allocate_clock(),
         };
         let keys = self.keys.clone();
-        add_window_store_node::<K, A>(
-            &mut graph,
-            left.operator_index,
-            &names.windowed_nodes[0],
-            join_stores.left,
-            keys.clone(),
-        );
-        add_window_store_node::<K, B>(
-            &mut graph,
-            right.operator_index,
-            &names.windowed_nodes[1],
-            join_stores.right,
-            keys.clone(),
-        );
+        let [left_node, right_node] = &names.windowed_nodes;
+        add_window_store_node::<K, A>(&mut graph, left.operator_index, left_node, join_stores.left, keys.clone());
+        add_window_store_node::<K, B>(&mut graph, right.operator_index, right_node, join_stores.right, keys.clone());
         let traits = OperatorProperties { keeps_null_keys: kind.emits_unmatched_left, ..OperatorProperties::default() };
         let merge_node = names.merge_node.clone();
         let operator =

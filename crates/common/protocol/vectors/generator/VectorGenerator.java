@@ -36,24 +36,24 @@ import org.apache.kafka.common.record.internal.SimpleRecord;
 import org.apache.kafka.common.utils.internals.ImplicitLinkedHashCollection;
 
 /**
- * Writes what Kafka's own message classes write, for every message and version that the class path holds. See ../README.md for
- * how to run it and for the form of the files. Which fields a version has, and which of them may be null, is asked from the
- * schemas that Kafka's classes carry, so nothing here knows a message by name.
+ * Serializes every message and version on the class path with Kafka's own message classes. See ../README.md for how to
+ * run it and for the file format. The fields of each version and their nullability come from the schemas in Kafka's
+ * classes, so no message is hard-coded here.
  */
 public final class VectorGenerator {
-    /** What stands in the fields of one vector. */
+    /** How the fields of a vector are populated. */
     enum Kind {
         /** Nothing was set. */
         DEFAULT,
-        /** Everything is set; in the second element of an array, what may be null is null. */
+        /** Every field is set. In the second element of an array, nullable fields are null. */
         FILLED,
-        /** As filled, but everything that may be null is null. */
+        /** Like FILLED, but every nullable field is null. */
         NULLS,
         /** Everything that the newest version has is set and nothing is null, then written in an older version. */
         OLDER
     }
 
-    /** In place of bytes: the version cannot carry the message. */
+    /** Replaces the bytes if the version cannot represent the message. */
     private static final String REFUSED = "refused";
 
     /** A tag that no schema uses: readers must keep or skip it. */
@@ -75,7 +75,7 @@ public final class VectorGenerator {
         }
     }
 
-    /** Every generated message of the class path by Kafka's name; a generated class has a JSON converter beside it. */
+    /** Returns every generated message on the class path by Kafka's name. Generated classes have a JSON converter. */
     private static Map<String, Class<?>> messages() throws Exception {
         Map<String, Class<?>> found = new TreeMap<>();
         for (String entry : System.getProperty("java.class.path").split(File.pathSeparator)) {
@@ -107,7 +107,7 @@ public final class VectorGenerator {
         return name.endsWith("RequestData") ? "requests" : name.endsWith("ResponseData") ? "responses" : "log";
     }
 
-    /** One vector, and the first and last version that have exactly it. */
+    /** A vector, and the first and last version that produce it. */
     private record Vector(Kind kind, int from, int to, String bytes, String values) {
         boolean same(Vector other) {
             return kind == other.kind && bytes.equals(other.bytes) && values.equals(other.values);
@@ -166,7 +166,7 @@ public final class VectorGenerator {
         if (buffer.hasRemaining()) {
             throw new IllegalStateException(type + " v" + version + ": " + buffer.remaining() + " bytes fewer than announced");
         }
-        // What a version does not carry is gone: the values are those that Kafka itself reads back.
+        // Fields that the version lacks are dropped: the values are those that Kafka itself reads back.
         buffer.flip();
         Message read = (Message) type.getDeclaredConstructor().newInstance();
         read.read(new ByteBufferAccessor(buffer), version);
@@ -186,7 +186,7 @@ public final class VectorGenerator {
                 for (org.apache.kafka.common.protocol.types.Field field : tagged.fields().values()) {
                     fillField(message, field.name, field.type, version, path, kind);
                 }
-                if (kind != Kind.OLDER) { // a version without tagged fields would refuse it
+                if (kind != Kind.OLDER) { // a version without tagged fields would reject it
                     byte[] value = {(byte) hash(path), 1, 2};
                     message.unknownTaggedFields().add(new RawTaggedField(UNKNOWN_TAG, value));
                 }
@@ -233,7 +233,7 @@ public final class VectorGenerator {
         return list;
     }
 
-    /** A value that depends on the path alone, and is not the field's default. */
+    /** Returns a value that depends only on the path and is not the field's default. */
     private static Object leaf(Class<?> type, Object old, org.apache.kafka.common.protocol.types.Type wire, String path) {
         long hash = hash(path);
         if (type == boolean.class) {
@@ -253,7 +253,7 @@ public final class VectorGenerator {
             return (hash & 0xffff) / 8.0 + 0.5;
         } else if (type == String.class) {
             String name = path.substring(path.lastIndexOf('.') + 1);
-            // Elements of one array differ, and one text in four has a character of two bytes.
+            // Elements of an array differ, and one string in four contains a two-byte character.
             return name + String.format("%02x", (hash >> 8) & 0xff) + ((hash & 3) == 0 ? "é" : "");
         } else if (type == byte[].class) {
             return bytes(hash);
@@ -277,12 +277,12 @@ public final class VectorGenerator {
 
     // -- Printing
 
-    /** The message as `{field=value,..}`: the form that the test brings decoded messages into as well. */
+    /** Formats the message as `{field=value,..}`. The test formats decoded messages the same way. */
     private static void print(Message message, StringBuilder out) throws Exception {
         out.append('{');
         String comma = "";
         for (Field field : message.getClass().getDeclaredFields()) {
-            // Left out: constants, places in a collection, and fields of versions that Kafka 4.4 has no more.
+            // Skip constants, positions in a collection, and fields of versions that Kafka 4.4 no longer supports.
             if (Modifier.isStatic(field.getModifiers()) || !written(message.getClass()).contains(plain(field.getName()))) {
                 continue;
             }
@@ -291,7 +291,7 @@ public final class VectorGenerator {
             printValue(field.get(message), out);
             comma = ",";
         }
-        // Asking makes an empty list where there was none, so it is asked last.
+        // The getter creates an empty list if there was none, so call it last.
         for (RawTaggedField tag : message.unknownTaggedFields()) {
             out.append(comma).append("tag").append(tag.tag()).append('=');
             printValue(tag.data(), out);
@@ -332,7 +332,7 @@ public final class VectorGenerator {
 
     // -- Names and hashes
 
-    /** Kafka's schemas, its classes and our structures write one name in three ways; this is what is common to them. */
+    /** Normalizes a name, which Kafka's schemas, Kafka's classes and our structs each spell differently. */
     private static String plain(String name) {
         return name.replace("_", "").toLowerCase(Locale.ROOT);
     }
@@ -349,7 +349,7 @@ public final class VectorGenerator {
         return (Schema[]) type.getDeclaredField("SCHEMAS").get(null);
     }
 
-    /** The fields that any version has. */
+    /** Returns the fields that exist in any version. */
     private static Set<String> written(Class<?> type) throws Exception {
         Set<String> names = new HashSet<>();
         for (Schema schema : schemas(type)) {
@@ -364,7 +364,7 @@ public final class VectorGenerator {
         return names;
     }
 
-    /** FNV-1a with 64 bits. */
+    /** 64-bit FNV-1a. */
     private static long fnv1a(String text) {
         long hash = 0xcbf29ce484222325L;
         for (byte one : text.getBytes(StandardCharsets.UTF_8)) {
@@ -373,7 +373,7 @@ public final class VectorGenerator {
         return hash;
     }
 
-    /** FNV-1a, mixed: near paths get far values. */
+    /** FNV-1a with extra mixing, so that similar paths get very different values. */
     private static long hash(String path) {
         long hash = fnv1a(path);
         hash = (hash ^ (hash >>> 33)) * 0xff51afd7ed558ccdL;

@@ -78,6 +78,15 @@ fn subscription_to_t() -> Vec<u8> {
     consumer_protocol::subscription_bytes(&subscription, 3).expect("the subscription should encode")
 }
 
+/// Returns the `range` protocol with a subscription to topic `t`.
+fn range_protocol() -> m::join_group_request::JoinGroupRequestProtocol<'static> {
+    m::join_group_request::JoinGroupRequestProtocol {
+        name: "range".into(),
+        metadata: subscription_to_t().into(),
+        ..Default::default()
+    }
+}
+
 fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
     let topic = m::topic_record::TopicRecord { name: "t".into(), topic_id: Uuid(1), ..Default::default() };
     image.apply(&topic.into(), &mut MetadataChanges::default());
@@ -147,11 +156,7 @@ impl ConsumerDriver {
         let member_id = || Cow::Owned(client.id.clone());
         match client.next {
             NextClassicRequest::Join => {
-                let protocol = m::join_group_request::JoinGroupRequestProtocol {
-                    name: "range".into(),
-                    metadata: subscription_to_t().into(),
-                    ..Default::default()
-                };
+                let protocol = range_protocol();
                 let request = m::join_group_request::JoinGroupRequest {
                     group_id: "g".into(),
                     session_timeout_ms: 10_000,
@@ -179,11 +184,11 @@ impl ConsumerDriver {
                         assigned_partitions: vec![topic],
                         ..Default::default()
                     };
+                    let bytes =
+                        consumer_protocol::assignment_bytes(&assignment, 3).expect("the subscription should encode");
                     m::sync_group_request::SyncGroupRequestAssignment {
                         member_id: Cow::Owned(id.clone()),
-                        assignment: consumer_protocol::assignment_bytes(&assignment, 3)
-                            .expect("the subscription should encode")
-                            .into(),
+                        assignment: bytes.into(),
                         ..Default::default()
                     }
                 });
@@ -196,16 +201,15 @@ impl ConsumerDriver {
                 };
                 groups.sync(cx, &request, effects);
             }
-            NextClassicRequest::Heartbeat => groups.heartbeat(
-                cx,
-                &m::heartbeat_request::HeartbeatRequest {
+            NextClassicRequest::Heartbeat => {
+                let request = m::heartbeat_request::HeartbeatRequest {
                     group_id: "g".into(),
                     generation_id: client.epoch,
                     member_id: member_id(),
                     ..Default::default()
-                },
-                effects,
-            ),
+                };
+                groups.heartbeat(cx, &request, effects);
+            }
         }
     }
 
@@ -382,11 +386,8 @@ impl TestDriver for ConsumerDriver {
             self.apply_assignment(at, groups);
         }
         if rng.below(5) == 0 && self.clients[at].epoch > 0 {
-            groups.commit_offsets(
-                cx,
-                &self.offset_commit_request(at, i64::try_from(rng.below(1_000)).expect("small")),
-                effects,
-            );
+            let offset = i64::try_from(rng.below(1_000)).expect("small");
+            groups.commit_offsets(cx, &self.offset_commit_request(at, offset), effects);
             return;
         }
         let mut heartbeat = self.build_heartbeat(rng, at);

@@ -21,6 +21,15 @@ fn parse_offset_range(text: &str) -> (i64, i64) {
     (first.parse().expect("the offset should parse"), last.parse().expect("the offset should parse"))
 }
 
+/// Parses a state batch written as `offsets:state:count`.
+fn parse_state_batch(batch: &str) -> StateBatch {
+    let [offsets, state, count] = batch.split(':').collect::<Vec<_>>()[..] else { panic!("{batch}") };
+    let (first_offset, last_offset) = parse_offset_range(offsets);
+    let state = STATE_NAMES.iter().position(|known| *known == state).expect("the state should be valid");
+    let state = i8::try_from(state).expect("few");
+    StateBatch { first_offset, last_offset, state, count: count.parse().expect("the count should parse") }
+}
+
 fn format_range(first: i64, last: i64) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
@@ -67,24 +76,7 @@ impl SharePartitionFixture {
                 String::new()
             }
             ["read", start, batches @ ..] => {
-                let batches: Vec<StateBatch> = batches
-                    .iter()
-                    .map(|batch| {
-                        let [offsets, state, count] = batch.split(':').collect::<Vec<_>>()[..] else {
-                            panic!("{batch}")
-                        };
-                        let (first_offset, last_offset) = parse_offset_range(offsets);
-                        let state =
-                            STATE_NAMES.iter().position(|known| *known == state).expect("the state should be valid");
-                        let state = i8::try_from(state).expect("few");
-                        StateBatch {
-                            first_offset,
-                            last_offset,
-                            state,
-                            count: count.parse().expect("the count should parse"),
-                        }
-                    })
-                    .collect();
+                let batches: Vec<StateBatch> = batches.iter().copied().map(parse_state_batch).collect();
                 let read = SharePartition::new(start.parse().expect("the offset should parse"), &batches);
                 read.map_or_else(
                     |reason| reason,
@@ -94,7 +86,7 @@ impl SharePartitionFixture {
                     },
                 )
             }
-            ["begins", at] => {
+            ["log-start", at] => {
                 self.partition.advance_to_log_start(at.parse().expect("the offset should parse"));
                 String::new()
             }
@@ -104,16 +96,16 @@ impl SharePartitionFixture {
                 let write = if is_due { self.partition.release_expired_locks(self.now, &self.limits) } else { None };
                 format_write(write.as_ref())
             }
-            ["buried", offsets] => {
+            ["dead-lettered", offsets] => {
                 let (first_offset, last_offset) = parse_offset_range(offsets);
                 let dead = DeadLetterRange { first: first_offset, last: last_offset, count: 0, is_rejected: false };
                 format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
-            [member, "goes"] => format_write(self.partition.release_member(&self.limits, member).as_ref()),
-            [member, "takes", count, options @ ..] => {
+            [member, "leaves"] => format_write(self.partition.release_member(&self.limits, member).as_ref()),
+            [member, "acquires", count, options @ ..] => {
                 self.acquire(member, count.parse().expect("the count should parse"), options)
             }
-            [member, verb @ ("says" | "lost"), offsets, ack_types @ ..] => {
+            [member, verb @ ("acknowledges" | "acknowledges-unpersisted"), offsets, ack_types @ ..] => {
                 let ack_types = ack_types.iter().map(|ack_types| {
                     ACK_TYPE_NAMES
                         .iter()
@@ -122,20 +114,17 @@ impl SharePartitionFixture {
                 });
                 let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
                 let (first_offset, last_offset) = parse_offset_range(offsets);
-                self.acknowledge(
-                    member,
-                    &[Acknowledgement { first: first_offset, last: last_offset, ack_types }],
-                    *verb == "says",
-                )
+                let acknowledgement = Acknowledgement { first: first_offset, last: last_offset, ack_types };
+                self.acknowledge(member, &[acknowledgement], *verb == "acknowledges")
             }
             other => panic!("unknown event {other:?}"),
         }
     }
 
     fn acquire(&mut self, member: &str, records_max: i64, options: &[&str]) -> String {
-        let mode = if options == ["strictly"] { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized };
+        let mode = if options == ["record-limit"] { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized };
         let Some((from, to)) = self.partition.fetch_range(&self.limits, records_max) else {
-            return "no room".to_owned();
+            return "lock limit reached".to_owned();
         };
         // A read starts at the batch that contains `from`, or at the next existing batch.
         let after = self.log.iter().filter(|batch| batch.last >= from).enumerate();
@@ -203,9 +192,9 @@ fn every_record_completes_under_random_member_behavior() {
             let member = members[rng.below(3) as usize];
             match rng.below(10) {
                 0 => drop(play.apply_event(&["wait", "1700"])),
-                1 => drop(play.apply_event(&[member, "goes"])),
+                1 => drop(play.apply_event(&[member, "leaves"])),
                 2..5 => {
-                    let options: &[&str] = if rng.below(2) == 0 { &[] } else { &["strictly"] };
+                    let options: &[&str] = if rng.below(2) == 0 { &[] } else { &["record-limit"] };
                     play.acquire(member, 1 + rng.below(12) as i64, options);
                 }
                 _ => {

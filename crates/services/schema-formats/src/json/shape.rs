@@ -26,6 +26,7 @@ pub(super) enum Type {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::enum_variant_names, reason = "these are the keywords of JSON Schema")]
 pub(super) enum Combination {
     AllOf,
     AnyOf,

@@ -35,10 +35,8 @@ impl Compiler<'_> {
         let is_map = items.len() == 2;
         let expected = if walk == HigherOrderFn::Transform && is_map || walk == HigherOrderFn::Reduce { 2 } else { 1 };
         if rest.len() != expected {
-            return error_at(
-                at,
-                format!("{name} takes {expected} arguments after the ARRAY or MAP, not {}", rest.len()),
-            );
+            let message = format!("{name} takes {expected} arguments after the ARRAY or MAP, not {}", rest.len());
+            return error_at(at, message);
         }
         let mut values = vec![collection];
         let (lambdas, ty) = match walk {
@@ -60,10 +58,8 @@ impl Compiler<'_> {
                     let with_start: Vec<Type> = [vec![common.clone()], with_start[1..].to_vec()].concat();
                     body = self.compile_lambda(&rest[1], &with_start)?;
                     if body.ty != common {
-                        return error_at(
-                            rest[1].pos,
-                            format!("the lambda returns {}, but must return {common}", body.ty),
-                        );
+                        let message = format!("the lambda returns {}, but must return {common}", body.ty);
+                        return error_at(rest[1].pos, message);
                     }
                 }
                 let ty = start.ty.clone();

@@ -278,26 +278,16 @@ impl Log {
                 Ok(header) => header,
                 Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
                 Err(InvalidBatchReason::Bytes(reason)) => {
-                    return self.handle_corruption(
-                        at,
-                        SegmentScanState { segment, position, next_offset },
-                        flushed,
-                        &reason,
-                        tally,
-                    );
+                    let scan = SegmentScanState { segment, position, next_offset };
+                    return self.handle_corruption(at, scan, flushed, &reason, tally);
                 }
             };
             // Check the batch's base offset against the expected offset. The CRC does not cover the base offset, so
             // this is the only way to detect that it is corrupt.
             if !self.is_valid_next_batch(at, &segment, next_offset, &header) {
                 let reason = format!("offset {} follows offset {next_offset}", header.base_offset);
-                return self.handle_corruption(
-                    at,
-                    SegmentScanState { segment, position, next_offset },
-                    flushed,
-                    &reason,
-                    tally,
-                );
+                let scan = SegmentScanState { segment, position, next_offset };
+                return self.handle_corruption(at, scan, flushed, &reason, tally);
             }
             segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
             if !flushed {

@@ -1,5 +1,5 @@
-// Writes the topics of the golden data dir to a running broker (`write`, `write-again` after a restart) and prints what that broker
-// says of them (`expect`). Run by make.sh with the broker's own jars.
+// Writes the topics of the golden data directory to a running broker (`write`, and `write-again` after a restart) and
+// prints what that broker reports about them (`expect`). Run by make.sh with the broker's own jars.
 
 import java.util.*;
 import java.util.concurrent.TimeUnit;
@@ -39,7 +39,7 @@ public class Golden {
         return new KafkaProducer<>(map, new StringSerializer(), new StringSerializer());
     }
 
-    /** One batch of records whose timestamps begin at `time` and move by `step`. */
+    /** One batch of records whose timestamps start at `time` and change by `step`. */
     static void batch(KafkaProducer<String, String> to, String topic, String name, int count, long time, long step) {
         for (int i = 0; i < count; i++) {
             String text = name + " " + i + " " + "abc".repeat(i % 5);
@@ -67,7 +67,7 @@ public class Golden {
         }
         try (var to = producer("compression.type", "none"); var other = producer("compression.type", "lz4")) {
             for (int i = 0; i < 90; i++) {
-                // Now and then a batch is older than the one before.
+                // Some batches are older than the previous one.
                 long at = i * 1_000L - (i % 4 == 3 ? 2_500 : 0);
                 batch(i % 3 == 2 ? other : to, "rolled", "batch " + i, 1 + i % 6, at, 5);
             }

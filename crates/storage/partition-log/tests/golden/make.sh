@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Makes the golden data dir anew, with the jars of an Apache Kafka 4.4.0 broker and those of its tools:
-# KAFKA_LIBS=folder KAFKA_TOOLS=folder ./make.sh
-# A broker writes data/ and says what is in it (expected.txt); its own dump tool reads the snapshots of producers and the aborted
-# transactions (dumped.txt).
+# Regenerates the golden data directory with the broker and tool jars of Apache Kafka 4.4.0:
+# KAFKA_LIBS=directory KAFKA_TOOLS=directory ./make.sh
+# A broker writes data/ and reports its contents (expected.txt). Kafka's dump tool reads the producer snapshots and the
+# aborted transactions (dumped.txt).
 set -euo pipefail
 cd "$(dirname "$0")"
 libs=${KAFKA_LIBS:?the folder with the jars of the broker}
@@ -41,7 +41,7 @@ stop() {
 golden() { java -cp "$libs/*" Golden.java "127.0.0.1:$port" "$@" 2>/dev/null; }
 start
 golden write
-# The cleaner is done once its checkpoint stands at the compacted topic's last segment.
+# The cleaner is done once its checkpoint reaches the compacted topic's last segment.
 until grep -q '^compacted 0 ' "$work/data/cleaner-offset-checkpoint" 2>/dev/null; do sleep 0.2; done
 stop
 start
@@ -55,7 +55,7 @@ mkdir data
 cp -r "$work"/data/{codecs,compacted,epochs,rolled,trimmed,txn}-0 "$work"/data/gone-0.*-delete data/
 cp "$work"/data/*-checkpoint "$work"/data/meta.properties "$work"/data/.kafka_cleanshutdown data/
 find data -name '*.deleted' -delete
-# A log in use has indexes of 10 MiB, nearly all of it holes.
+# An active log has 10 MiB indexes, which are sparse and almost empty.
 rm -f data/gone-0.*-delete/*index
 : >dumped.txt
 for file in data/*-0/*.{snapshot,txnindex}; do

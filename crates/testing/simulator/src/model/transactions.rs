@@ -100,7 +100,7 @@ impl TransactionModel {
             }
             match self.txn_states.get(&written.transaction) {
                 Some(ModelTxnState::CommitRequested | ModelTxnState::Committed) => {
-                    drop(self.visible_txns.insert(written.transaction))
+                    self.visible_txns.insert(written.transaction);
                 }
                 state => {
                     let transaction = written.transaction;

@@ -89,10 +89,8 @@ impl Catalog {
         let is_value = |at: &usize| !key_indexes.contains(at);
         let values: Vec<usize> = (0..plan.columns.len()).filter(is_value).collect();
         if values.is_empty() {
-            return error_at(
-                select.pos,
-                "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key",
-            );
+            let message = "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key";
+            return error_at(select.pos, message);
         }
         let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Key));
         let columns: Vec<DeclaredColumn> =

@@ -258,10 +258,8 @@ pub(super) fn plan_grouped(
     };
     let aggregates = std::mem::take(&mut grouping.aggregates);
     if aggregates.is_empty() && is_persistent {
-        return error_at(
-            select.pos,
-            "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY",
-        );
+        let message = "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
+        return error_at(select.pos, message);
     }
     let keeps_nulls = select.distinct && select.group_by.is_empty();
     let is_keyed_by_group = !keeps_nulls && is_keyed_by(&relation, &group_exprs);
